@@ -79,6 +79,7 @@ nav:
       - strong-requests.md
       - sharding.md
       - sharding-features.md
+      - eventual-shards.md
       - key-value-operations.md
       - studio-administration.md
       - monitoring.md

@@ -67,6 +67,9 @@ class Network(Protocol):
 
     def is_reachable(self, node: str) -> bool: ...
 
+    def is_responsive(self, node: str) -> bool:
+        """Return whether a node is reachable, and does not seem to be frozen."""
+
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
@@ -101,12 +104,16 @@ class Shards:
 
     def nodes_of(self, shard: Shard) -> list[str]:
         """Return the nodes of a shard's Members, in the order in which they are tried."""
-        return sorted(shard.members, key=lambda node: not self.network.is_reachable(node))
+        return sorted(shard.members, key=lambda node: not self._test_of(shard)(node))
 
     def preferred_node(self, shard: Shard) -> str:
         """Return the first of `nodes_of`."""
         members = shard.members
-        return members[0] if len(members) == 1 else next(filter(self.network.is_reachable, members), members[0])
+        return members[0] if len(members) == 1 else next(filter(self._test_of(shard), members), members[0])
+
+    def _test_of(self, shard: Shard) -> Callable[[str], bool]:
+        """Return what tells whether a node may be used. Only a strong shard can leave one on a mere suspicion."""
+        return self.network.is_responsive if shard.is_strong else self.network.is_reachable
 
     def present(self, instance: Instance) -> Instance:
         """Return an instance that was stored in a note, with the id that its group has now.

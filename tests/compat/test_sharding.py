@@ -5,12 +5,14 @@ from pathlib import Path
 import msgspec
 import pytest
 from pynori_core.documents import batch_keys
+from pynori_core.writer import encode_lock, lock_has_any
 
 from pynori.sharding.eventual.commit import Decision
 from pynori.sharding.eventual.decisions import Transaction
 from pynori.sharding.eventual.held_parts import Primary, StoredPart
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
+from pynori.sharding.strong import notes
 
 FOLDER = Path(__file__).parent / "sharding"
 TIMESTAMP = 639_342_000_000_000_000
@@ -46,3 +48,18 @@ def test_a_note_with_a_timestamp_begins_with_the_fields_that_version_0_3_0_reads
     assert (note.timestamp, msgspec.msgpack.encode(note)) == (TIMESTAMP, stored)
     earlier = msgspec.msgpack.decode((FOLDER / f"{name}-1.msgpack").read_bytes(), type=note_type)
     assert msgspec.structs.replace(note, timestamp=0) == earlier
+
+
+def test_the_agreed_notes_of_format_1():
+    intent = msgspec.msgpack.decode((FOLDER / "agreed-intent-1.msgpack").read_bytes(), type=notes.Intent)
+    assert (intent.version, intent.coordinator) == (1, TRANSACTION.coordinator)
+    assert batch_keys(intent.part.batch()) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
+    decision = msgspec.msgpack.decode((FOLDER / "agreed-decision-1.msgpack").read_bytes(), type=notes.Decision)
+    assert decision == notes.Decision(1, TIMESTAMP, [Instance("", "shop$1", "group")])
+
+
+def test_a_lock_of_format_1():
+    lock = (FOLDER / "agreed-lock-1.bin").read_bytes()
+    assert lock == encode_lock([b"orders/2", b"orders/1"], [b"drafts/"], [b"orders"], [b"users"])
+    keys = [b"orders/1", b"orders/2", b"drafts/7", b"orders/", b"orders/10", b"drafts", b"users"]
+    assert [key for key in keys if lock_has_any(lock, [key])] == keys[:3]

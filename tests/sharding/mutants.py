@@ -11,6 +11,7 @@ from tests.planted_tests import run_table
 from tests.planting import Mutant
 
 RULES = "tests/sharding/test_coordinator.py"
+STRONG_RULES = "tests/sharding/test_strong_batches.py"
 LATE_PARTS = "tests/robustness/simulation/test_late_parts.py"
 STANDBY = "tests/robustness/simulation/test_standby.py"
 
@@ -18,6 +19,11 @@ STANDBY = "tests/robustness/simulation/test_standby.py"
 def coordinator(old: str, new: str, test: str, file: str = RULES) -> Mutant:
     """Return a bug in `pynori.sharding.eventual.commit`, with the name of the test in `file` that must find it."""
     return Mutant("pynori.sharding.eventual.commit", ((old, new),), test=f"{file}::{test}")
+
+
+def strong(module: str, old: str, new: str, test: str) -> Mutant:
+    """Return a bug in a module of `pynori.sharding.strong`."""
+    return Mutant(f"pynori.sharding.strong.{module}", ((old, new),), test=f"{STRONG_RULES}::{test}")
 
 
 MUTANTS = {
@@ -82,6 +88,36 @@ MUTANTS = {
         "await self._database.submit_here(erasures)",
         "pass",
         "test_a_decision_is_erased_once_all_parts_are_written",
+    ),
+    "a decision does not need its lock": strong(
+        "participant",
+        "_release_with(id, own)",
+        "copy_batch(own)",
+        "test_a_frozen_coordinator_cannot_commit_what_the_others_have_aborted",
+    ),
+    "a settled transaction may begin": strong(
+        "participant",
+        'expect_agreed_note(taking, GENERATION, b"", generation)',
+        "pass",
+        "test_a_transaction_that_is_settled_before_it_has_begun_starts_again",
+    ),
+    "a load does not wait for locks": strong(
+        "instance",
+        "await self.notes.wait_for_release(name, deadline)",
+        "pass",
+        "test_a_load_waits_for_a_part_whose_batch_another_shard_shows",
+    ),
+    "a fence does not wait for intents": strong(
+        "instance",
+        "None if self.notes.lock_names() or self.notes.names(DECISIONS) else since",
+        "since",
+        "test_a_shard_is_not_replaced_while_it_has_a_part",
+    ),
+    "a fence is never lifted": strong(
+        "fences",
+        'await self._notes.write(LOCKS, name, b"")',
+        "pass",
+        "test_a_fence_is_lifted_when_its_resharding_is_cancelled",
     ),
 }
 

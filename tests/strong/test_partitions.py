@@ -4,20 +4,15 @@ import pytest
 
 from pynori.errors import OperationFailed, Unavailable
 from pynori.server import health
-from tests.robustness.simulation import storage
-from tests.robustness.simulation.gated_writer import GatedWriter
+from tests.robustness.simulation import requests
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
 from tests.strong.clusters import STRONG
-from tests.system.keyvalue import simulated_node
 
 
 @pytest.fixture(autouse=True)
-def simulated_logs(monkeypatch):
-    monkeypatch.setattr("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks)
-    monkeypatch.setattr("pynori.server.keyvalue.recovery.HighWater", storage._HighWater)
-    monkeypatch.setattr("pynori.cluster.model.strong.GROUPS_MAX", 16)
-    monkeypatch.setattr("tests.robustness.simulation.node.Storage", simulated_node._Storage)
-    monkeypatch.setattr(storage, "Writer", GatedWriter)
+def simulated_logs():
+    with requests.simulated_logs():
+        yield
 
 
 @pytest.fixture

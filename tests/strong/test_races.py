@@ -96,7 +96,7 @@ def test_a_hilo_range_that_waits_for_a_conversion_gets_the_tag_of_its_own_node(t
 
 def test_a_client_that_asks_all_nodes_in_turn_keeps_its_instance_when_the_lead_moves(tmp_path, monkeypatch):
     monkeypatch.setattr(rotation, "_CONNECT_S", 60)
-    monkeypatch.setattr(forwarding, "_SILENCE_S", 60)
+    monkeypatch.setattr("pynori.server.sharding.silences._SILENCE_S", 60)
 
     async def steps(cluster):
         nodes, instances = await create(cluster, STRONG)

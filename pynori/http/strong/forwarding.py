@@ -10,9 +10,7 @@ handler's own checks. A request that is audited has a line on both nodes, and th
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -30,8 +28,6 @@ from pynori.server.sharding.network import PING_CALL
 from pynori.sharding.shards import Instance
 
 _REQUEST_CALL: Final = "strong request"
-_LOOK_S: Final = 0.25  # between two looks at a node whose response is late
-_SILENCE_S: Final = 1.5  # after which a node that does not lead is taken to be frozen
 
 
 class ForwardedRequest(Request):
@@ -76,43 +72,17 @@ async def _forward(
 ) -> Answer:
     caller = _encode_caller(request.caller, target.name)
     arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
-    call = asyncio.ensure_future(request.server.sharding.network.send(target, _REQUEST_CALL, arguments))
+    network = request.server.sharding.network
     try:
-        await asyncio.wait([call], timeout=_LOOK_S)
-        while not call.done():
-            await _wait_while_alive(request, instance, target, call)
-        return response_of(call.result())
+        call = network.send_unwatched(target, _REQUEST_CALL, arguments)
+        return response_of(await network.silences.watch(call, target.node, instance))
     except NoResponse as error:
         if not may_repeat:
             reason = f"node {target.node} has got it and has not responded ({error.message})"
             raise OutcomeNotKnown(f"the write may or may not be stored: {reason}") from error
     except (Unavailable, DiskFull):
         pass  # Nothing was written.
-    finally:
-        call.cancel()
     return await settle(run_here())
-
-
-async def _wait_while_alive(
-    request: Request, instance: StrongInstance, target: Instance, call: asyncio.Future[Any]
-) -> None:
-    """Wait until a call ends, or its node shows that it runs. Raises NoResponse if the node stays silent."""
-
-    async def send_ping() -> None:
-        with suppress(PynoriError):  # The call itself ends if its connection does.
-            await request.server.sharding.network.send(target, PING_CALL, ())
-
-    instance.member.follower.catch_up_soon()  # An idle group notices a silent leader only when it is used.
-    ping = asyncio.create_task(send_ping())
-    silent_s = 0.0
-    try:
-        while not (call.done() or ping.done()):
-            if silent_s >= (limits.STRONG_TIMEOUT_MS / 1_000 if instance.leader_tag == target.node else _SILENCE_S):
-                raise NoResponse(f"it is silent for {silent_s:g} s")
-            await asyncio.wait([call], timeout=_LOOK_S)
-            silent_s += _LOOK_S
-    finally:
-        ping.cancel()
 
 
 def _encode_caller(caller: Caller, name: str) -> list[Any] | None:

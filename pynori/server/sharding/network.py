@@ -28,6 +28,8 @@ from pynori.errors import (
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
+from pynori.server.parts.strong.instance import StrongInstance
+from pynori.server.sharding.silences import Silences
 from pynori.sharding.shards import Instance
 
 OPERATION: Final = "sharding"  # "shards" is the channel of the key-value service
@@ -46,7 +48,16 @@ Serve = Callable[[str, str, str, Sequence[Any], Items | None], Awaitable[Any]]
 class ShardNetwork:
     """The `Network` of a server. Belongs to one event loop."""
 
-    def __init__(self, state: ClusterState, serve: Serve, serve_peer: Callable[[str, list[Any], Items | None], Any]):
+    def __init__(
+        self,
+        state: ClusterState,
+        serve: Serve,
+        serve_peer: Callable[[str, list[Any], Items | None], Any],
+        find_member: Callable[[str], StrongInstance | None],
+    ) -> None:
+        """`find_member` returns this node's member of a strong group."""
+        self.silences = Silences(lambda node: self.send(Instance(node, "", ""), PING_CALL, ()))
+        self._find_member = find_member
         self._state = state
         self._serve = serve
         self._serve_peer = serve_peer
@@ -80,7 +91,19 @@ class ShardNetwork:
         node_entry = topology.nodes(self._state.topology).get(node)
         return node_entry is not None and self._state.is_connected(node_entry["id"])
 
+    def is_responsive(self, node: str) -> bool:
+        return node not in self.silences.nodes and self.is_reachable(node)
+
     def send(
+        self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
+    ) -> Awaitable[Any]:
+        call = self.send_unwatched(instance, name, arguments, input)
+        shard_map = self._state.sharded.maps.get(instance.name.lower())
+        if shard_map is None or not shard_map.is_strong or instance.node == self._state.node_tag:
+            return call
+        return self.silences.watch(asyncio.ensure_future(call), instance.node, self._find_member(instance.name))
+
+    def send_unwatched(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
         if instance.node == self._state.node_tag:
@@ -226,6 +249,7 @@ class ShardNetwork:
 
     async def close(self) -> None:
         self._is_closed = True
+        self.silences.close()
         for test in self._tests.values():
             test.cancel()
         if self._dialling:

@@ -34,6 +34,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.sharding.instance import ShardHost
+from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.sharding import (
     balancer,
     hand_over,
@@ -74,7 +75,7 @@ class ShardingService(Service):
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.calls.register_for_node(room.CALL, partial(room.serve_room, databases))
         self.calls.register_for_node(room.SIZE_CALL, partial(room.serve_size, databases))
-        self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
+        self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer, self._find_member)
         self.calls.register_for_node(RELAY_CALL, self.network.serve_relay)
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
         self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
@@ -93,6 +94,10 @@ class ShardingService(Service):
         self.host = ShardHost(self.network, rand, CopySpace(databases.measure_spare_bytes))
         databases.register_shard_host(self.host)
         state.listen(self._state_changed)
+
+    def _find_member(self, group_name: str) -> StrongInstance | None:
+        opened, _ = self._databases.look_up(group_name.lower())
+        return None if opened is None else opened.strong
 
     def shards(self, database: str) -> Shards:
         return Shards(self.network, sharding.plain_name(database))

@@ -1,15 +1,13 @@
-"""The names of the calls between strong shards, and two ways to make them that a frozen node cannot hold up."""
+"""The names of the calls between strong shards, and a way to make those that may be repeated."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from typing import Any, Final
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import PynoriError, ShardUnavailable
-from pynori.runtime.net.calls import NoResponse
 from pynori.sharding.shards import Instance, Shards
 
 PREPARE: Final = "strong prepare"
@@ -18,20 +16,6 @@ DROP: Final = "strong drop"
 SETTLE: Final = "strong settle"
 IS_RUNNING: Final = "strong is running"
 PATIENCE_S: Final = 1.0  # for one member's response, before the next is asked as well
-
-
-async def call_while_reachable(shards: Shards, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
-    """Make one call. Raises NoResponse as soon as the cluster misses the node."""
-    call = asyncio.ensure_future(shards.network.send(instance, name, arguments))
-    try:
-        while True:
-            await asyncio.wait([call], timeout=PATIENCE_S)
-            if call.done():
-                return call.result()
-            if not shards.network.is_reachable(instance.node):
-                raise NoResponse("it does not respond")
-    finally:
-        _discard(call)
 
 
 async def call_any_member(shards: Shards, shard: Shard, name: str, *arguments: Any) -> Any:

@@ -136,7 +136,7 @@ class Coordinator:
 
     def _prepare(self, attempt: _Attempt, intent: Intent, instance: Instance) -> Awaitable[int]:
         wait_s = None if attempt.deadline is None else attempt.deadline - asyncio.get_running_loop().time()
-        return calls.call_while_reachable(self._shards, instance, calls.PREPARE, (attempt.id, intent, wait_s))
+        return self._shards.network.send(instance, calls.PREPARE, (attempt.id, intent, wait_s))
 
     async def _abort(self, attempt: _Attempt) -> None:
         """Release the locks of a transaction whose decision is certainly not stored."""

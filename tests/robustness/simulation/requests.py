@@ -4,12 +4,16 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest import mock
 from urllib.parse import urlencode
 
+from tests.robustness.simulation import storage
+from tests.robustness.simulation.gated_writer import GatedWriter
 from tests.robustness.simulation.shard_scale import IDLE_S, WAIT_S, Cluster
 from tests.robustness.simulation.storage import simulated_engine
 from tests.robustness.simulation.stories import Exchange
 from tests.sharding.databases import Db, Reply
+from tests.system.keyvalue import simulated_node
 
 NAME = "shop"
 SERVER_PATHS = ("/admin/resharding", "/admin/databases", "/admin/cluster", "/sharding", "/debug/sharding")
@@ -36,6 +40,19 @@ class SimulatedDb(Db):
         response = await exchange.ended
         transport.abort()
         return Reply(response.status, response.fields, response.body)
+
+
+@contextmanager
+def simulated_logs() -> Iterator[None]:
+    """Let the simulated clusters that start in this context have strong databases."""
+    with (
+        mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
+        mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
+        mock.patch("pynori.cluster.model.strong.GROUPS_MAX", 16),
+        mock.patch("tests.robustness.simulation.node.Storage", simulated_node._Storage),
+        mock.patch.object(storage, "Writer", GatedWriter),
+    ):
+        yield
 
 
 @contextmanager

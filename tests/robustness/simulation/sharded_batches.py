@@ -11,14 +11,14 @@ from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_unti
 from tests.sharding.databases import EVENTUAL, Refused, put
 
 
-def create(cluster, *members):
+def create(cluster, *members, settings=EVENTUAL):
     """Create a database whose shards are on these nodes, and return it with the id of a document in each shard."""
     db = SimulatedDb(cluster, 0)
     shards = {str(number): {"Members": list(tags)} for number, tags in enumerate(members)}
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": settings},
         name=NAME,
     )
     cluster.wait(2)

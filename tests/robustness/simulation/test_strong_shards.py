@@ -1,0 +1,34 @@
+"""Runs the simulation of strong shards in strong_shards_world.py."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.robustness.simulation import strong_scenes
+from tests.robustness.simulation.strong_shards_world import run
+
+ACTS = dict.fromkeys(("audit", "put transfer", "patch transfer", "cluster transfer", "claim", "note"), 1)
+PLAIN = replace(
+    strong_scenes.PLAIN,
+    armed=("kill", "power", "partition", "pause", "jump"),
+    weights=ACTS | {"reshard": 0.3},
+    shard_count=3,
+    active_s=8.0,
+    acts_per_s=15.0,
+    faults_per_s=0.3,
+)
+# Each plan comes with something that must have happened in its run.
+PLANS = {
+    "reshardings": (PLAIN, "switch"),
+    "a division": (replace(PLAIN, shard_count=0), "switch"),
+    "moves": (replace(PLAIN, machines=4, nodes=4, weights=ACTS | {"move": 0.3}), "move"),
+}
+
+
+@pytest.mark.parametrize("name", PLANS)
+def test_the_history_is_strictly_serializable_and_no_lock_is_left(name: str) -> None:
+    plan, event = PLANS[name]
+    result = run(1, plan)
+    assert not result.failure
+    assert result.counts[event]
+    assert result.counts["put transfer committed"]

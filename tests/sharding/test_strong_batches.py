@@ -1,0 +1,184 @@
+"""Batches over strong shards with three copies, in virtual time. `mutants.py` breaks each rule.
+
+Node B prefers the first shard and coordinates the batches. Node C prefers the second one.
+"""
+
+import asyncio
+from contextlib import contextmanager
+from unittest import mock
+
+import pytest
+from pynori_core.documents import Batch
+
+from pynori.errors import ConcurrencyError, Overloaded
+from pynori.sharding.resharding import Resharding
+from pynori.sharding.strong import notes
+from pynori.sharding.strong.coordinator import Coordinator
+from pynori.sharding.strong.participant import Participant
+from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster, simulated_logs
+from tests.robustness.simulation.sharded_batches import create
+from tests.sharding.databases import put
+from tests.strong.clusters import STRONG
+
+A, B, C = range(3)
+FAILOVER_S = 8
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with simulated_logs(), simulated_cluster(tmp_path, 3, idle_s=5) as simulated:
+        yield simulated
+
+
+@pytest.fixture
+def accounts(cluster):
+    """The database as node A serves it, and an account in each of two shards."""
+    db, (payer, payee) = create(cluster, "BCA", "CAB", settings=STRONG)
+    db.store({payer: {"Balance": 100}, payee: {"Balance": 0}})
+    cluster.wait(1)
+    return db, payer, payee
+
+
+def start_transfer(cluster, db, payer, payee):
+    batch = Batch()
+    for id, balance in ((payer, 0), (payee, 100)):
+        body = b'{"Balance": %d, "@metadata": {"@collection": "Things"}}' % balance
+        batch.put(id, body, db.load(id)["@metadata"]["@change-vector"])
+
+    async def transfer():
+        return await cluster.nodes[B].find(f"{NAME}$0").database.submit(batch)
+
+    return cluster.nodes[B].run("transfer", transfer())
+
+
+@contextmanager
+def stopping_before(cluster, owner, method):
+    """Hold the first call of a method back. The block ends when that call has come, and gives a list to release it."""
+    plain = getattr(owner, method)
+    reached = []
+    released = []
+
+    async def held(*arguments, **keywords):
+        if not reached:
+            reached.append(True)
+            while not released:
+                await asyncio.sleep(0.05)
+        return await plain(*arguments, **keywords)
+
+    with mock.patch.object(owner, method, held):
+        yield released
+        cluster.time.run(cluster.time.now + 60, lambda: bool(reached))
+    assert reached
+
+
+def balances(db, *ids):
+    return [db.load(id)["Balance"] for id in ids]
+
+
+def leftovers(cluster):
+    instances = cluster.nodes[A].server.databases.open_databases()
+    ids = (notes.LOCKS, notes.INTENTS, notes.DECISIONS)
+    return [name for opened in instances for id in ids for name in notes.AgreedNotes(opened.database).names(id)]
+
+
+@pytest.mark.parametrize("fault", ["crash", "freeze"])
+@pytest.mark.parametrize(
+    ("step", "expected"), [((Participant, "decide"), [100, 0]), ((Coordinator, "_apply_all"), [0, 100])]
+)
+def test_the_others_end_the_batch_of_a_failed_coordinator_within_seconds(cluster, accounts, step, expected, fault):
+    db, payer, payee = accounts
+    with stopping_before(cluster, *step):
+        start_transfer(cluster, *accounts)
+    if fault == "crash":
+        cluster.nodes[B].crash(lost_power=True)
+    else:
+        cluster.nodes[B].pause()
+    cluster.wait(FAILOVER_S)
+    assert leftovers(cluster) == []
+    assert balances(db, payer, payee) == expected
+
+
+def test_a_frozen_coordinator_cannot_commit_what_the_others_have_aborted(cluster, accounts):
+    db, payer, payee = accounts
+    with stopping_before(cluster, Participant, "decide") as released:
+        transfer = start_transfer(cluster, *accounts)
+    cluster.nodes[B].pause()
+    cluster.wait(18)
+    db.save(put(payee, {"Balance": 1}))
+    released.append(True)
+    cluster.nodes[B].resume()
+    advance_until(cluster, transfer.done)
+    assert isinstance(transfer.exception(), ConcurrencyError)
+    assert balances(db, payer, payee) == [100, 1]
+
+
+def test_a_transaction_that_is_settled_before_it_has_begun_starts_again(cluster, accounts):
+    db, payer, payee = accounts
+    with stopping_before(cluster, Participant, "begin") as released:
+        transfer = start_transfer(cluster, *accounts)
+    cluster.wait(0.3)
+    assert leftovers(cluster)
+    cluster.nodes[B].pause()
+    advance_until(cluster, lambda: not leftovers(cluster))
+    released.append(True)
+    cluster.nodes[B].resume()
+    advance_until(cluster, transfer.done)
+    assert balances(db, payer, payee) == [0, 100]
+
+
+def test_the_writer_of_every_member_refuses_a_locked_document(cluster, accounts):
+    _, _, payee = accounts
+    with stopping_before(cluster, Participant, "decide"):
+        start_transfer(cluster, *accounts)
+
+    async def delete():
+        batch = Batch()
+        batch.delete(payee, None)
+        await cluster.nodes[A].find(f"{NAME}$1").database.submit_here(batch)
+
+    with pytest.raises(Overloaded, match="the shard's lock"):
+        cluster.run(delete())
+
+
+def test_a_load_waits_for_a_part_whose_batch_another_shard_shows(cluster, accounts):
+    db, payer, payee = accounts
+    with stopping_before(cluster, Coordinator, "_apply_all"):
+        start_transfer(cluster, *accounts)
+    assert balances(db, payer, payee) == [0, 100]
+
+
+def test_a_shard_is_not_replaced_while_it_has_a_part(cluster, accounts):
+    db, payer, payee = accounts
+    with stopping_before(cluster, Participant, "decide") as released:
+        transfer = start_transfer(cluster, *accounts)
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+    cluster.wait(6)
+    released.append(True)
+    advance_until(cluster, lambda: transfer.done() and cluster.leader.state.sharded.get(NAME).resharding is None)
+    assert len(cluster.leader.state.sharded.get(NAME).shards) == 3
+    assert balances(db, payer, payee) == [0, 100]
+
+
+def test_a_fence_is_lifted_when_its_resharding_is_cancelled(cluster, accounts):
+    db, _, payee = accounts
+    plain = Resharding._command
+
+    def cancel_instead(resharding, name, **fields):
+        if name != "switch":
+            return plain(resharding, name, **fields)
+        return plain(resharding, "cancel", at=fields["at"], why="Cancelled")
+
+    with mock.patch.object(Resharding, "_command", cancel_instead):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+        advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
+    db.save(put(payee, {"Balance": 1}))
+    assert balances(db, payee) == [1]
+
+
+def test_requests_leave_a_frozen_member_within_seconds(cluster, accounts):
+    db, payer, payee = accounts
+    cluster.nodes[C].pause()
+    began = cluster.time.now
+    assert balances(db, payee) == [0]
+    db.store({payer: {"Balance": 70}, payee: {"Balance": 30}})
+    assert cluster.time.now - began < 6
