@@ -98,20 +98,25 @@ static class Queries
 
     public static void WaitingInVain(IDocumentStore store)
     {
-        using var session = store.OpenShop(new Products_Search());
+        using var session = store.OpenShop(new Products_Names());
         store.Maintenance.Send(new StopIndexingOperation());
         var moment = TimeSpan.FromMilliseconds(100);
         session.Advanced.WaitForIndexesAfterSaveChanges(moment);
         session.Store(new Product());
         Throws<RavenTimeoutException>(session.SaveChanges);
-        var query = session.Query<Product, Products_Search>()
+        var query = session.Query<Product, Products_Names>()
             .Customize(options => options.WaitForNonStaleResults(moment));
         Throws<TimeoutException>(() => query.ToList());
-        var deletion = new DeleteByQueryOperation("from index 'Products/Search'");
+        var deletion = new DeleteByQueryOperation("from index 'Products/Names'");
         Throws<RavenException>(() => store.Operations.Send(deletion).WaitForCompletion(Patience));
         var waiting = new QueryOperationOptions { IndexPatchOptions = new(moment) };
         waiting.IndexPatchOptions.ThrowOnTimeoutInWaitForIndexes = true;
         var patch = new PatchByQueryOperation(new() { Query = "from Products update { this.Name = '' }" }, waiting);
         Throws<RavenTimeoutException>(() => store.Operations.Send(patch).WaitForCompletion(Patience));
     }
+}
+
+public class Products_Names : AbstractIndexCreationTask<Product>
+{
+    public Products_Names() => Map = products => from p in products select new { p.Name };
 }
