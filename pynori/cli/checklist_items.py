@@ -241,17 +241,17 @@ def _describe_modes(evidence: Evidence) -> Iterator[str]:
     databases = evidence.facts["Databases"]
     if names := [database["Name"] for database in databases if database.get("Voters")]:
         yield f"strong: {_some([_describe_members(evidence, name) for name in names])}"
-    if names := [database["Name"] for database in databases if database.get("IsConverting")]:
+    if names := [describe_group(database["Name"]) for database in databases if database.get("IsConverting")]:
         yield f"being converted: {_some(names)}"
 
 
 def _describe_members(evidence: Evidence, name: str) -> str:
     members = {node["Tag"]: node["Strong"][name] for node in evidence.nodes if name in node.get("Strong", ())}
     if not members:
-        return f"{name} (not loaded)"
+        return f"{describe_group(name)} (not loaded)"
     leaders = names_of(sorted({member["leader"] for member in members.values() if member["leader"]}))
     lags = ", ".join(f"{name_of(tag)} {member['lag_commits']}" for tag, member in members.items())
-    return f"{name} (leader {leaders or 'none'}, lag in commits: {lags})"
+    return f"{describe_group(name)} (leader {leaders or 'none'}, lag in commits: {lags})"
 
 
 def _zones(evidence: Evidence) -> Result:
@@ -268,7 +268,8 @@ def _zones(evidence: Evidence) -> Result:
         if database_voters := database.get("Voters"):
             zone, count = Counter(map(zones.get, database_voters)).most_common(1)[0]
             if 2 * count >= len(database_voters):
-                return MISSING, f"{text}; without zone {zone} the strong database {database['Name']} has no majority"
+                name = describe_group(database["Name"])
+                return MISSING, f"{text}; without zone {zone} the strong database {name} has no majority"
     confined = [
         describe_group(database["Name"])
         for database in evidence.facts["Databases"]

@@ -83,6 +83,15 @@ def _describe(status: Status) -> list[str]:
         lines.append(f"it is being converted to {status['Wanted'].lower()} consistency{reason}")
     if not is_strong:
         return lines
+    if "Shards" not in status:
+        return lines + _describe_members(status)
+    for shard in status["Shards"]:
+        lines += ["", f"shard {shard['Number']}" if shard["Number"] >= 0 else "the original", *_describe_members(shard)]
+    return lines
+
+
+def _describe_members(status: Status) -> list[str]:
+    lines = []
     if not status["HasMajority"]:
         lines.append("it has no majority, and refuses requests")
     lines.append(f"leader: {name_of(status['Leader']) if status['Leader'] else 'none'}")
@@ -112,9 +121,10 @@ def say_choice(client: HttpClient, name: str) -> None:
     database = client.get_json(with_query("/databases", name=name))
     conversion = format_group_command("consistency", name, "strong")
     if database.get("IsConverting"):
-        say(f"it takes over kept files, and is not strong yet. To wait: {conversion}")
+        cause = "it follows a deleted database" if database.get("IsSharded") else "it takes over kept files"
+        say(f"{cause}, and is not strong yet. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
         say("it is strong: its copies act as one server while a majority is up")
-    elif not database.get("IsSharded"):
+    else:
         say("it is eventually consistent: every copy takes writes, and they may conflict")
         say(f"to make the copies act as one server, run: {conversion}")

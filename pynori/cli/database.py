@@ -83,7 +83,8 @@ def list_all(url: str) -> None:
     "--consistency",
     "mode",
     type=click.Choice(["strong", "eventual"], case_sensitive=False),
-    help="Whether the copies act as one server, or each takes writes alone. By default, the server's setting decides.",
+    help="Whether the copies act as one server, or each takes writes alone. By default, replicated shards on three "
+    "voting nodes are strong, and otherwise the server's setting decides.",
 )
 @key_option("--key-file", "Encrypt the database with this key.")
 def create(
@@ -107,7 +108,7 @@ def create(
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]
         say(f"{name} is on {names_of(members)}")
-        if not shards and (mode or len(members) > 1):
+        if mode or (len(members) > 1 and max(replication_factor, len(nodes)) > 1):
             consistency.say_choice(client, name)
 
 

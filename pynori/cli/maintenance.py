@@ -320,6 +320,7 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
 @click.argument("node", type=NODE_AS_TAG)
 @click.option("--force", is_flag=True, help="Go on even if another instance has more, or this one is incomplete.")
 @DRY_RUN
+@SHARD
 def recover(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     """Continue the strong database NAME from its instance on NODE, when its majority is lost for good.
 

@@ -66,6 +66,8 @@ def status(url: str, name: str, as_json: bool) -> None:
     else:
         headings = ("shard", "state", "buckets", "documents", "size", "nodes")
         show(*columns.table(headings, map(_row, report["Shards"])))
+        if report.get("Consistency") == "Strong":
+            show(f"the shards are strong. To see their leaders, run: {format_command('database consistency', name)}")
         if (resharding := report["Resharding"]) is not None:
             show(f"resharding, {resharding['Reason']}: {_progress(resharding)}")
         for shard in report["Shards"]:

@@ -179,6 +179,10 @@ class WriteAdmission:
             self._schemas.validate(batch)
         return is_quick
 
+    @property
+    def has_schemas(self) -> bool:
+        return self._schemas is not None
+
     def admits_native_patches(self, batch: Batch) -> bool:
         """Return whether the writer should apply the patches of a batch itself, instead of `prepare.py`.
 
@@ -225,6 +229,10 @@ class WriteAdmission:
             return self._submit_held_back(batch, is_accepted, skips_validation)
         if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit(batch, is_accepted))
+        return self.enqueue(batch, is_accepted, skips_validation)
+
+    def enqueue(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
+        """Give the writer a batch that has nothing to wait for. It checks the schemas unless `skips_validation`."""
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         queue = self._accepted_queue if is_accepted else self._own_queue
         try:
@@ -383,7 +391,7 @@ class WriteAdmission:
 
     async def _submit_frame_when_unlocked(self, batch: Batch) -> Applied:
         if (neighbours := self._database.neighbours) is not None:
-            await neighbours.wait_for_locks(batch, is_accepted=True)
+            return await neighbours.write_frame(batch, self._submit_frame_now)
         return await self._submit_frame_now(batch)
 
     def _submit_frame_now(self, batch: Batch) -> asyncio.Future[Applied]:

@@ -9,13 +9,13 @@ A *question* is a script's request for a counter, an attachment or a time series
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 from pynori_core.base import ConflictError, EngineError
-from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, key_of
+from pynori_core.documents import Applied, Batch, CommandResult, DocumentSnapshot, key_of
 
 from pynori.documents.foreign_rows import ForeignRow, ShardImports
 from pynori.errors import WrongShard
@@ -70,8 +70,8 @@ class Neighbours(Protocol):
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Write a batch that has to wait or concerns other shards, all of it or nothing."""
 
-    async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
-        """Return when no lock is in the way of this batch."""
+    async def write_frame(self, batch: Batch, submit: Callable[[Batch], Awaitable[Applied]]) -> Applied:
+        """Give replicated items to the writer with `submit`, as soon as no lock is in their way."""
 
     def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
         """Return a context in which to write so many replicated bytes. It gives False if they have to wait for room."""

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, ClassVar, Final, TypeVar
 
 import msgspec
-from pynori_core.documents import Batch, CommandResult, id_bucket, stays_within
+from pynori_core.documents import Applied, Batch, CommandResult, id_bucket, stays_within
 
 from pynori import limits
 from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
@@ -216,6 +216,10 @@ class ShardInstance(ABC):
         part = await gil.run(batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, batch))
         records = await self.shards.call(shard, COORDINATE_CALL, self._own, part, writes=True)
         return list(map(CommandResult, records))
+
+    async def write_frame(self, batch: Batch, submit: Callable[[Batch], Awaitable[Applied]]) -> Applied:
+        await self.wait_for_locks(batch, is_accepted=True)
+        return await submit(batch)
 
     async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
         if self._locks:

@@ -26,7 +26,7 @@ def set_stage(view: View, fields: Fields, index: int) -> None:
     stage = Stage.ENDING if conversion.stage is Stage.ENDING else Stage(fields["stage"])
     levels.note_level(view, Feature.STRONG_DATABASES)
     plain_record = {field: value for field, value in record.items() if field != strong.CONVERSION}
-    if conversion.stage is not Stage.ENDING and not strong.is_converting(plain_record):
+    if conversion.stage is not Stage.ENDING and not strong.is_converting_in_place(plain_record):
         view.put_record(plain_record, index)
         return
     id = conversion.id if stage is conversion.stage else index

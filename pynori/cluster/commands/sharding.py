@@ -23,12 +23,11 @@ from pynori import limits
 from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels, strong_groups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.records import RESTORING_ON, Record, group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
-from pynori.cluster.model.strong import refuse_converting
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
 from pynori.runtime.reporting.commands import format_command
 
@@ -44,14 +43,30 @@ def create(view: View, fields: Fields, index: int) -> None:
     levels.note_level(view, Feature.SHARDING)
 
 
+def adopt(view: View, fields: Fields, index: int) -> None:
+    """Make restored shards strong before they serve. fields: database; sources, an instance's id by each group's."""
+    shards = _map(view, fields["database"]).shards
+    for shard in shards:
+        if shard.is_strong or shard.group_id not in fields["sources"] or RESTORING_ON not in view.record(shard.name):
+            raise RaftConcurrency(f"the restore of database '{fields['database']}' has ended")
+    for shard in shards:
+        strong_groups.begin_sequence(view, view.record(shard.name), [fields["sources"][shard.group_id]], index)
+
+
 def delete(view: View, fields: Fields, index: int) -> list[str]:
-    """Delete all groups of a sharded database, and return their names. fields: as of `databases.delete`."""
+    """Delete all groups of a sharded database, and return their names.
+
+    fields: as of `databases.delete`. To keep the files of strong shards, also: fence, a raft index; complete, by the
+    name of each shard, the nodes that have all commits up to the end of its batches.
+    """
     groups = view.groups(fields["name"])
     names = [record["DatabaseName"] for record in groups]
     if groups and not fields["hard"]:
         shard_map = ShardMap(groups)
         refuse_retired(shard_map)
-        _note_kept(view, shard_map.settings, shard_map.shards)
+        if "fence" in fields and not _are_fenced(view, shard_map.shards, fields["fence"]):
+            raise RaftConcurrency(f"the shards of database '{shard_map.name}' have served again. Try again.")
+        _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
         databases.delete(view, {**fields, "name": name, "nodes": None, "hard": is_hard}, index)
@@ -81,12 +96,12 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     """Add the hidden targets of a resharding, and return their numbers. An unsharded database becomes the source.
 
     fields: database; sources, the ids of their groups; targets, the new groups; bytes_per_second; at; reason. A
-    conversion may also have CORRECTIONS.
+    conversion may also have CORRECTIONS and is_strong_by_default.
     """
     if not view.groups(fields["database"]):
         record = view.record(fields["database"])
         if (view.get("cluster", levels.KEY) or 0) >= Feature.STRONG_DATABASES:  # An older node would not refuse.
-            refuse_converting(record)
+            strong.refuse_converting(record)
         _convert(view, record, fields.get(CORRECTIONS, {}), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
@@ -110,6 +125,8 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         "StartedAt": fields["at"],
         "Reason": fields["reason"],
     }
+    if fields.get("is_strong_by_default"):
+        resharding[strong.BY_DEFAULT] = True
     changes = {"NextNumber": first_number + len(targets), "Resharding": resharding}
     record = _change_settings(view, sources[0].name, changes, index)
     for number, target in zip(numbers, targets, strict=True):
@@ -119,8 +136,12 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
 
 
 def fence(view: View, fields: Fields, index: int) -> None:
-    """Have the sources hold requests back, or serve again. fields: database, id, is_fenced."""
-    for source in _resharding_map(view, fields).sources:
+    """Have the sources hold requests back, or serve again. fields: database, id, is_fenced.
+
+    The id None means all shards of a database that is not being resharded.
+    """
+    shard_map = _resharding_map(view, fields)
+    for source in shard_map.shards if fields["id"] is None else shard_map.sources:
         _set_state(view, source.name, State.FENCED if fields["is_fenced"] else State.SERVING, index)
 
 
@@ -135,11 +156,11 @@ def switch(view: View, fields: Fields, index: int) -> None:
     shard_map = _resharding_map(view, fields)
     sources, targets = shard_map.sources, shard_map.targets
     members = {group.name: list(group.members) for group in (*sources, *targets)}
-    fences = {(source.state, view.record(source.name)[SHARD]["Since"]) for source in sources}
-    if fences != {(State.FENCED, fields["fence"])} or members != fields["members"]:
+    if not _are_fenced(view, sources, fields["fence"]) or members != fields["members"]:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed since they were fenced")
     _check_same_buckets(sources, [{"Buckets": target.buckets} for target in targets])
 
+    _switch_consistency(view, shard_map, index)
     _hand_down(view, shard_map, fields["instance_ids"], index)
     for target in targets:
         _set_state(view, target.name, State.SERVING, index)
@@ -185,6 +206,22 @@ def release(view: View, fields: Fields, index: int) -> None:
 # ---------------------------------------------------------------- their parts
 
 
+def _are_fenced(view: View, shards: Sequence[Shard], fence_index: int) -> bool:
+    return {(shard.state, view.record(shard.name)[SHARD]["Since"]) for shard in shards} == {(State.FENCED, fence_index)}
+
+
+def _switch_consistency(view: View, shard_map: ShardMap, index: int) -> None:
+    """Record what a switch means for the database's consistency. Raises RaftConcurrency if that is no longer wanted."""
+    record = view.record(shard_map.record_name)
+    if shard_map.changes_consistency and not strong.is_converting(record):
+        raise RaftConcurrency(f"the conversion of database '{shard_map.name}' was cancelled")
+    if strong.is_wanted(record) and not strong.setting_of(record):
+        view.put_record({**record, "Settings": strong.with_setting(record.get("Settings"), strong.STRONG)}, index)
+    elif shard_map.changes_consistency and shard_map.is_strong:
+        # Its documents have no atomic guards. No group continues on the files of a sequence, so none is named.
+        view.put_record({**record, strong.END: {"GroupId": "", "Epoch": 0, "LastNumber": 0, "Behind": []}}, index)
+
+
 def refuse_retired(shard_map: ShardMap) -> None:
     """Raise OperationFailed if a database still has retired groups, so that it is not deleted with its files kept.
 
@@ -198,14 +235,21 @@ def refuse_retired(shard_map: ShardMap) -> None:
         )
 
 
-def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] = ()) -> None:
+def _note_kept(
+    view: View,
+    settings: Mapping[str, Any],
+    shards: Sequence[Shard] = (),
+    complete: Mapping[str, Sequence[str]] | None = None,
+) -> None:
     """Record the shard numbers that a database has used, since their folders may outlive it.
 
     A later database of the same name continues from `NextNumber`, so no resharding takes or deletes those folders.
-    `shards` are the ones whose folders such a database is to reuse.
+    `shards` are the ones whose folders such a database is to reuse, on the nodes that `complete` has for their names.
     """
+    holders = complete or {shard.name: shard.topology.complete_copies for shard in shards}
     described = [
-        {"Number": shard.number, "Buckets": shard.buckets, "Members": shard.topology.complete_copies}
+        {"Number": shard.number, "Buckets": shard.buckets, "Members": holders[shard.name]}
+        | ({"IsStrong": True} if shard.is_strong else {})
         for shard in shards
         if shard.number != ORIGINAL
     ]

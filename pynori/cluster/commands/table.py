@@ -137,6 +137,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("node_certificates.publish", 1, certificates.publish),
         Command("once", 1, once),
         Command("sharding.add_shard", 1, sharding.add_shard),
+        Command("sharding.adopt", 1, sharding.adopt),
         Command("sharding.begin", 1, sharding.begin),
         Command("sharding.cancel", 1, sharding.cancel),
         Command("sharding.create", 1, sharding.create),

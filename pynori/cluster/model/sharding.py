@@ -168,9 +168,14 @@ class ShardMap:
         return (self.shards or self.groups)[0].is_strong
 
     @property
+    def changes_consistency(self) -> bool:
+        """Whether a resharding replaces the shards by some of the other consistency."""
+        return any(target.is_strong != self.is_strong for target in self.targets)
+
+    @property
     def becomes_strong(self) -> bool:
         """Whether a resharding replaces eventually consistent shards by strong ones."""
-        return not self.is_strong and any(target.is_strong for target in self.targets)
+        return not self.is_strong and self.changes_consistency
 
     @property
     def resharding(self) -> Mapping[str, Any] | None:

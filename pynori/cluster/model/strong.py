@@ -23,6 +23,7 @@ FIELD: Final = sharding.SEQUENCE
 CONVERSION: Final = "StrongConversion"
 END: Final = "StrongEnd"
 OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one group's files, and no client sets them.
+BY_DEFAULT: Final = "IsStrongByDefault"  # marks a division whose switch gives the database the setting Strong
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
 GROUP_COUNT: Final = "strong/groups"  # how many numbers have been given out
@@ -89,6 +90,10 @@ def is_strong(record: Mapping[str, Any]) -> bool:
     return record.get(FIELD) is not None
 
 
+def mode_of(record: Mapping[str, Any]) -> str:
+    return STRONG if is_strong(record) else EVENTUAL
+
+
 def setting_of(record: Mapping[str, Any]) -> str:
     """Return the value of the setting in its usual spelling, or "" if the record has none."""
     settings = record.get("Settings")
@@ -103,12 +108,21 @@ def _is_setting(name: str) -> bool:
 
 
 def is_wanted(record: Mapping[str, Any]) -> bool:
-    return setting_of(record) == STRONG
+    """Return whether a database is to be strong."""
+    if (mode := setting_of(record)) or not sharding.is_shard(record):
+        return mode == STRONG
+    return BY_DEFAULT in (record[sharding.SHARDED_DATABASE]["Resharding"] or {})
 
 
 def is_converting(record: Mapping[str, Any]) -> bool:
     """Return whether a database has yet to reach the mode that its setting asks for."""
-    return CONVERSION in record or (is_wanted(record) != is_strong(record) and not sharding.is_shard(record))
+    is_current = sharding.state_of(record) in (sharding.State.SERVING, sharding.State.FENCED)
+    return CONVERSION in record or (is_current and is_wanted(record) != is_strong(record))
+
+
+def is_converting_in_place(record: Mapping[str, Any]) -> bool:
+    """Return whether this very group is to change its mode. A shard is replaced instead."""
+    return is_converting(record) and not sharding.is_shard(record)
 
 
 def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pynori.cluster.model import strong
 from pynori.cluster.model.records import Record
-from pynori.errors import NotSupportedInSharding
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record
@@ -13,9 +12,13 @@ from pynori.http.handlers.databases import named_record
 async def get(request: Request) -> Response:
     """Return the consistency of database `name`, its conversion, its leader and witness, and each member's lag."""
     name = request.named_database()
-    if request.server.state.sharded.get(name) is not None:
-        raise NotSupportedInSharding(f"database '{name}' is sharded, and so is eventually consistent")
-    return json_response(await request.server.consistency.describe(named_record(request, name)["DatabaseName"]))
+    server = request.server
+    if (shard_map := server.state.sharded.get(name)) is None:
+        return json_response(await server.consistency.describe(named_record(request, name)["DatabaseName"]))
+    status = await server.consistency.describe_shards(shard_map)
+    if status["Consistency"] != status["Wanted"]:
+        status["WaitsFor"] = await server.sharding.conversions.find_obstacle(shard_map) or None
+    return json_response(status)
 
 
 async def put(request: Request) -> Response:

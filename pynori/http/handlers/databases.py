@@ -173,6 +173,8 @@ async def create(request: Request) -> Response:
         if earlier_shards := await kept_shards(state, network, name):
             record, copies = with_shards(record, earlier_shards), 1
             has_kept_shards = True
+            if earlier_shards[0].get("IsStrong"):
+                record = _with_default_mode(record, strong.STRONG)
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
             record = _with_default_mode(record, request.server.settings.consistency)
@@ -365,6 +367,10 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
         "NodesTopology": nodes_topology(request, shard_map.shown_topology),
         "BackupInfo": {"LastBackup": wire_time(last_backup)} if last_backup else None,
     }
+    if shard_map.is_strong:
+        state = request.server.state
+        groups = filter(None, (state.records.voters(shard.name) for shard in shard_map.shards))
+        info["ReachesMajority"] = all(voters.has_majority_without(state.away()) for voters in groups)
     if shard_map.is_disabled:
         return {**info, "State": "disabled", "LoadError": None}
     return info | await summary(request.server.sharding.shards(name), shard_map)

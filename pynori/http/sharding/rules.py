@@ -12,13 +12,16 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
-from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
+from pynori.errors import InvalidArgument, NotSupportedInSharding, OutcomeNotKnown, PynoriError
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
 from pynori.http.core.shapes import size_shape
 from pynori.http.sharding.orchestrator import Orchestrator, Rule, ShardedHandler
+from pynori.sharding.shards import together
+from pynori.sharding.strong.calls import call_any_member
 
 Rules = dict[str, Rule]  # by the method and what follows the database's name in the path: "GET /docs"
 CATCH_UP: Final = "catch up"  # a call that returns when the instance has followed the cluster's state
+PUBLISH: Final = "publish record"  # a call after which all members of a strong shard follow that state
 CATCH_UP_S_MAX: Final = 3.0
 
 
@@ -82,8 +85,17 @@ async def change_definition(orchestrator: Orchestrator) -> Answer:
 
 
 async def until_followed(orchestrator: Orchestrator) -> None:
-    """Wait up to CATCH_UP_S_MAX until the reachable shards have applied the cluster's latest state."""
+    """Wait up to CATCH_UP_S_MAX until the reachable shards have applied the cluster's latest state.
+
+    Strong shards must all confirm it, unless the route is one that works in a minority. Raises OutcomeNotKnown.
+    """
     shards = orchestrator.shards
+    if orchestrator.map.is_strong and orchestrator.request.route.strong is not None:
+        try:
+            await orchestrator.request.server.state.driver.read_barrier()  # Later shards start with the change.
+            await together(call_any_member(shards, shard, PUBLISH) for shard in shards.map.shards)
+        except PynoriError as error:
+            raise OutcomeNotKnown(f"the change is made, but some shards may not follow it yet: {error}") from error
     with suppress(TimeoutError, PynoriError):
         async with asyncio.timeout(CATCH_UP_S_MAX):
             reachable = [shard for shard in shards.map.shards if any(map(shards.network.is_reachable, shard.members))]

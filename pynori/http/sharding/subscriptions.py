@@ -61,7 +61,9 @@ async def preview(orchestrator: Orchestrator) -> Response:
     return json_response({"Results": results, **members})
 
 
-def serve_statuses(opened: OpenDatabase, names: list[str]) -> list[Status]:
+async def serve_statuses(opened: OpenDatabase, names: list[str]) -> list[Status]:
+    if opened.strong is not None:
+        await opened.strong.member.read_barrier()
     subscriptions = opened.subscriptions
     return subscriptions.statuses([entry for name in names if (entry := subscriptions.store.get(name)) is not None])
 

@@ -20,7 +20,7 @@ from pynori.http.sharding import (
     transfer,
     writes,
 )
-from pynori.http.sharding.rules import CATCH_UP, Rules
+from pynori.http.sharding.rules import CATCH_UP, PUBLISH, Rules
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.calls import Needs
 
@@ -47,6 +47,14 @@ def register_calls(listener: RequestListener) -> None:
         await server.databases.catch_up(opened.name)
         await opened.indexes.reconcile()
 
+    async def publish_record(opened: OpenDatabase) -> None:
+        await server.state.driver.read_barrier()
+        if (instance := opened.strong) is not None:
+            etag = server.state.records.shared(opened.name)["Etag"]
+            await instance.wait_for_record(etag)
+            await instance.member.publish_record(etag)
+
+    server.sharding.calls.register(PUBLISH, publish_record, Needs.OPEN)
     server.sharding.calls.register(CATCH_UP, catch_up, Needs.OPEN)
     save_waits.register_calls(listener)
     cluster_batches.register_calls(server)

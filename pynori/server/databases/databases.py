@@ -47,13 +47,14 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.sharding.shard_names import describe_group
-from pynori.runtime.time.clock import Clock
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.keys import DatabaseKeys
+from pynori.server.databases.last_fence import raise_last_fence
 from pynori.server.databases.loading import Loading, UnloadRules
 from pynori.server.databases.ongoing import check_versions, checked_tasks
 from pynori.server.databases.open_database import OpenDatabase
@@ -307,9 +308,14 @@ class Databases(OpenDatabases):
         """Delete all groups of a sharded database, and wait until this node has followed."""
         if self._state.records.restoring_on(self._state.sharded.record_name(name)):
             hard = True  # no later database may take over half of the files
+        condition: dict[str, Any] = {}
         if not hard:
             await self._state.sharded.wait_for_retirement(name)
-        raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[])
+            shard_map = self._state.sharded.get(name)
+            if self._shard_host and shard_map and shard_map.is_strong and len(shard_map.shards) > 1:
+                now = wire_time(self._clock.now())
+                condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
+        raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[], **condition)
         for group_name in names:
             await self._instances.follow(group_name.lower())
             if not hard:

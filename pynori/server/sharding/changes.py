@@ -14,6 +14,7 @@ This module has nothing to do with the changes API, which is in `change_watchers
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -35,10 +36,13 @@ from pynori.errors import (
     NamedDatabaseDoesNotExist,
     NotSupportedInSharding,
     OperationFailed,
+    RaftConcurrency,
+    Unavailable,
 )
 from pynori.runtime.system.rand import Rand, base64_id
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.databases import CreatedDatabase, Databases
+from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.sharding.definitions import check_loads, check_shardable
 from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
 from pynori.sharding.shards import Network
@@ -102,11 +106,12 @@ class ShardChanges:
         full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(full_record, await self._corrections_for(full_record))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
-        if not has_kept_files and await self._is_strong_by_default(full_record, groups):
-            full_record["Settings"] = strong.with_setting(full_record["Settings"], strong.STRONG)
         if strong.is_wanted(full_record):
-            await self._state.records.require_strong_support()
+            await self.require_known_writers(name)
             groups = _with_consistency(groups, is_strong=not has_kept_files)
+        elif not has_kept_files and await self._is_strong_by_default(full_record, groups):
+            full_record["Settings"] = strong.with_setting(full_record["Settings"], strong.STRONG)
+            groups = _with_consistency(groups, await self.can_become_strong(name))
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)
@@ -120,6 +125,25 @@ class ShardChanges:
             return False
         level = Feature.STRONG_DATABASES
         return self._state.were_all_upgraded(level) or await self._state.supports(level)
+
+    async def require_known_writers(self, name: str, groups: Sequence[Shard] = ()) -> None:
+        """Raise an error if an eventually consistent instance of a name could go on writing beside strong shards."""
+        await self._state.records.require_strong_support()
+        for group in groups:
+            members = group.members if group.is_current else ()
+            if not group.is_strong and (others := sorted(set(group.topology.instances) - set(members))):
+                raise Unavailable(f"{group.title} has yet to catch up or to hand over on node {', '.join(others)}")
+        if not self._state.driver.is_alone:
+            await self._state.driver.read_barrier()
+            await wait_for_former_instances(self._state, self._network, name)
+
+    async def can_become_strong(self, name: str, groups: Sequence[Shard] = ()) -> bool:
+        """Return whether new shards can be strong at once. Otherwise `conversions.py` replaces them later."""
+        try:
+            await self.require_known_writers(name, groups)
+        except (Unavailable, OperationFailed):
+            return False
+        return True
 
     async def _wait_until_served(self, name: str) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
@@ -231,21 +255,30 @@ class ShardChanges:
         corrections = {} if sharding.is_shard(record) else await self._corrections_for(record)
         targets = await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members)
         shard_map = self._state.sharded.get(change.name)
-        replaces_all = shard_map is None or len(change.sources) == len(shard_map.shards)
+        is_strong_by_default = shard_map is None and await self._is_strong_by_default(record, targets)
+        is_strong = strong.is_strong(record)
+        if shard_map is None or len(change.sources) == len(shard_map.shards):
+            groups = change.sources if shard_map is None else shard_map.groups
+            is_wanted = is_strong_by_default or strong.is_wanted(record)
+            is_strong = is_wanted and (is_strong or await self.can_become_strong(change.name, groups))
         index, _ = await self._state.sharded.propose(
             "begin",
             database=change.name,
             sources=[source.group_id for source in change.sources],
-            targets=_with_consistency(targets, strong.is_wanted(record) if replaces_all else strong.is_strong(record)),
+            targets=_with_consistency(targets, is_strong),
             bytes_per_second=bytes_per_second,
             at=wire_time(self._clock.now()),
             reason=change.reason,
+            is_strong_by_default=is_strong_by_default,
             **({CORRECTIONS: corrections} if corrections else {}),
         )
         return index
 
     async def cancel(self, name: str) -> None:
-        """End the resharding or the moves of shards that are under way, and delete what they have copied."""
+        """End the resharding or the moves of shards that are under way, and delete what they have copied.
+
+        A conversion of the consistency would begin again, so its setting is put back.
+        """
         shard_map = await self._map(name)
         now = wire_time(self._clock.now())
         if shard_map.resharding is None and (copies := _unfinished_moves(shard_map)):
@@ -255,9 +288,20 @@ class ShardChanges:
             for group, node in copies:
                 await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
             return
-        await self._state.sharded.propose(
-            "cancel", database=name, id=_running_resharding(shard_map)["Id"], at=now, why="Cancelled"
-        )
+        stored = self._state.records.shared(shard_map.record_name)
+        is_other_resharding = shard_map.resharding is not None and not shard_map.changes_consistency
+        if is_other_resharding or not strong.setting_of(stored) or not strong.is_converting(stored):
+            await self.cancel_resharding(shard_map)
+            return
+        await self._state.records.update(shard_map.record_name, _keep_consistency)
+        if (shard_map := self._state.sharded.find(name)).changes_consistency:
+            with suppress(RaftConcurrency):  # The leader has cancelled it first.
+                await self.cancel_resharding(shard_map)
+
+    async def cancel_resharding(self, shard_map: ShardMap) -> None:
+        id = _running_resharding(shard_map)["Id"]
+        now = wire_time(self._clock.now())
+        await self._state.sharded.propose("cancel", database=shard_map.name, id=id, at=now, why="Cancelled")
 
     async def set_rate(self, name: str, bytes_per_second: int) -> None:
         """Change the rate limit of the resharding that is under way. 0 means none."""
@@ -367,6 +411,22 @@ class ShardChanges:
             {"Buckets": buckets, "Members": members, "Id": base64_id(self._rand)}
             for buckets, members in zip(parts, placed, strict=True)
         ]
+
+
+def conversion_of(shard_map: ShardMap) -> Change:
+    """Return the change that replaces each shard by one with the same buckets and nodes."""
+    shards = shard_map.all_shards()
+    if copied := next((shard for shard in shards if shard.topology.promotables or shard.topology.moves), None):
+        raise OperationFailed(f"{copied.title} is being copied to another node")
+    reason = f"a conversion to {'eventual' if shard_map.is_strong else 'strong'} consistency"
+    return Change(shard_map.name, shards, [(shard.buckets, _nodes_of(shard)) for shard in shards], reason)
+
+
+def _keep_consistency(record: Record) -> None:
+    """Change a shard's record so that it asks for the mode that the shard has."""
+    if sharding.state_of(record) is sharding.State.RETIRED:
+        raise OperationFailed("the conversion has already finished")
+    record["Settings"] = strong.with_setting(record["Settings"], strong.mode_of(record))
 
 
 def _with_consistency(groups: list[dict[str, Any]], is_strong: bool) -> list[dict[str, Any]]:

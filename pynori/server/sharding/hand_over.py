@@ -92,6 +92,12 @@ async def _finish_last_writes(opened: OpenDatabase, instance: EventualShard) -> 
     return fence if instance.fence == fence else None, has_left
 
 
+async def store_commits(opened: OpenDatabase) -> None:
+    """Return when the files of a strong shard have all that was agreed before the call."""
+    assert opened.strong is not None
+    await opened.strong.member.read_barrier()
+
+
 async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector: str, defers: bool) -> bool:
     """Send writes to the returning Member on `node`, for the duration of one step of its `CatchUp`.
 

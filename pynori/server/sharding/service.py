@@ -1,7 +1,7 @@
 """The service that runs sharded databases on one node.
 
 It creates the network between shards and registers the calls that this node serves. Once a sharded database exists, it
-runs the balancer and a periodic loop, which
+runs the balancer, the conversions of consistency, and a periodic loop, which
 
 - opens channels in advance to the nodes from which requests may have to fail over;
 - drives each resharding, if this node is the cluster's leader;
@@ -31,6 +31,7 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
+from pynori.server.databases import last_fence
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.sharding.instance import ShardHost
@@ -47,6 +48,7 @@ from pynori.server.sharding import (
 )
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
+from pynori.server.sharding.conversions import ShardConversions
 from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
 from pynori.sharding.copy_guard import CopySpace
 from pynori.sharding.eventual import catch_up
@@ -70,6 +72,7 @@ class ShardingService(Service):
         self.calls.register("adopt vector", hand_over.adopt_vector, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
         self.calls.register(catch_up.CALL, hand_over.send_missed_writes, Needs.OPEN)
+        self.calls.register(last_fence.CALL, hand_over.store_commits, Needs.OPEN)
         self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
@@ -80,6 +83,7 @@ class ShardingService(Service):
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
         self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
         self.changes = ShardChanges(databases, state, self.network, clock, rand)
+        self.conversions = ShardConversions(state, self.changes, self.network, clock)
         self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
         self._databases = databases
         self._state = state
@@ -90,6 +94,7 @@ class ShardingService(Service):
         self._ending_orphans: dict[str, asyncio.Task[None]] = {}  # by the name of the group
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
+        self._fenced_at: dict[str, float] = {}  # by the name of a database that is fenced for its deletion
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
         self.host = ShardHost(self.network, rand, CopySpace(databases.measure_spare_bytes))
         databases.register_shard_host(self.host)
@@ -141,7 +146,7 @@ class ShardingService(Service):
 
     def problems(self) -> list[Problem]:
         outages = [problem for shard_map in self._state.sharded.all() for problem in self._outages(shard_map)]
-        return outages + self._balancer.problems
+        return outages + self._balancer.problems + self.conversions.problems
 
     def _outages(self, shard_map: ShardMap) -> Iterator[Problem]:
         if shard_map.lost:
@@ -160,11 +165,13 @@ class ShardingService(Service):
         if not self._state.sharded.maps:
             await self._has_shards.wait()  # a server without sharded databases does not wake up for them
         self._tasks.start("balancer", self._balancer.run())
+        self._tasks.start("conversions of shards", self.conversions.run())
         try:
             while True:
                 await asyncio.sleep(LOOK_S)
                 self._connect_to_members()
                 self._drive_reshardings()
+                self._lift_abandoned_fences()
                 self._release_retired()
                 self._end_orphans()
         finally:
@@ -184,6 +191,19 @@ class ShardingService(Service):
         for id in wanted.keys() - self._resharding_tasks.keys():
             resharding = Resharding(self.shards(wanted[id]), id, self._state.sharded.propose, self._now)
             self._resharding_tasks[id] = self._tasks.start(f"resharding of {wanted[id]}", resharding.run())
+
+    def _lift_abandoned_fences(self) -> None:
+        """On the leader, let the databases serve again whose deletion was interrupted."""
+        maps = self._state.sharded.all() if self._state.driver.is_leader else []
+        now = asyncio.get_running_loop().time()
+        self._fenced_at = {
+            shard_map.name: self._fenced_at.get(shard_map.name, now)
+            for shard_map in maps
+            if shard_map.resharding is None and any(shard.state is State.FENCED for shard in shard_map.shards)
+        }
+        for name in [name for name, since in self._fenced_at.items() if now - since > last_fence.HOLD_S_MAX]:
+            del self._fenced_at[name]
+            self._tasks.start(f"fence of {name}", last_fence.lift_last_fence(self._state, name))
 
     def _now(self) -> str:
         return wire_time(self._clock.now())

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
-from pynori.cluster.model import sharding
+from pynori.cluster.model import sharding, strong
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.server.sharding.changes import Plan
@@ -30,6 +30,7 @@ async def describe(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     groups = await asyncio.gather(*(_describe_group(shards, group) for group in shard_map.groups))
     return {
         "DatabaseName": shard_map.name,
+        "Consistency": strong.STRONG if shard_map.is_strong else strong.EVENTUAL,
         "Shards": groups,
         "LostBuckets": shard_map.lost,
         "Resharding": shard_map.resharding and {**shard_map.resharding, **await progress(shards, shard_map)},

@@ -63,7 +63,7 @@ class Conversion:
         return self._state.records.topology(self._name)
 
     async def run(self) -> None:
-        while self._state.records.has(self._name) and strong.is_converting(self._record):
+        while self._state.records.has(self._name) and strong.is_converting_in_place(self._record):
             try:
                 await self._attempt()
             except PynoriError as error:

@@ -11,6 +11,7 @@ import msgspec
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori.cluster.model import strong
+from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.runtime.net.calls import Items
@@ -113,7 +114,7 @@ class ConsistencyStatus(Service):
         record = self._state.records.shared(name)
         group = self._state.records.topology(name)
         is_strong = strong.is_strong(record)
-        mode = strong.STRONG if is_strong else strong.EVENTUAL
+        mode = strong.mode_of(record)
         instances = [Instance(tag, name, group.group_id) for tag in group.instances]
         reports, has_majority = await asyncio.gather(
             together(map(self._ask, instances)), self._has_majority(strong.sequence_of(record), voters)
@@ -143,6 +144,26 @@ class ConsistencyStatus(Service):
             "HasMajority": has_majority if is_strong else None,
             "LastCommit": last_number if is_strong else None,
             "Members": members,
+        }
+
+    async def describe_shards(self, shard_map: ShardMap) -> dict[str, Any]:
+        """Return the status of a sharded database, with that of each shard in `Shards`."""
+        record = self._state.records.shared(shard_map.record_name)
+        statuses = await together(self.describe(shard.name) for shard in shard_map.shards)
+        is_fenced = any(shard.state is State.FENCED for shard in shard_map.shards)
+        stage = strong.Stage.FENCED if is_fenced else strong.Stage.PREPARING
+        return {
+            **dict.fromkeys(("WaitsFor", "Leader", "Witness", "Voters", "Joining", "LastCommit")),
+            "Name": shard_map.name,
+            "Consistency": strong.mode_of(record),
+            "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
+            "IsConverting": strong.is_converting(record) or shard_map.changes_consistency,
+            "Stage": stage if shard_map.changes_consistency else None,
+            "HasMajority": all(status["HasMajority"] for status in statuses) if shard_map.is_strong else None,
+            "Members": [],
+            "Shards": [
+                {"Number": shard.number, **status} for shard, status in zip(shard_map.shards, statuses, strict=True)
+            ],
         }
 
     async def _has_majority(self, sequence: strong.Sequence | None, voters: strong.Voters | None) -> bool:

@@ -28,6 +28,7 @@ from pynori.backup.restoring import Restoration
 from pynori.backup.source import Origin
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
+from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id
 from pynori.cluster.state.backed_up_records import fill_reservation, reservation
@@ -129,6 +130,8 @@ class Restore:
             await shards.put_agreed(self._order.disable_tasks)
             self._operation.progress = {"Message": f"Restoring {len(parts)} shards"}
             await shards.fill(self._check)
+            if strong.is_wanted(manifest.record):
+                await shards.make_strong()
             await self._finish(manifest.record, manifest.summary.database, manifest.origin)
         await shards.until_served()
         return manifest.result() | {"Message": f"Restored {len(parts)} shards"}

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import Batch, CommandResult, key_of, stays_within
+from pynori_core.documents import Applied, Batch, CommandResult, key_of, stays_within
 from pynori_core.writer import blocking_lock, copy_batch, encode_lock
 
 from pynori import limits
@@ -125,8 +125,21 @@ class StrongShard(ShardInstance):
         is_ready = not self._is_closed and self._can_go_to_writer(batch, is_accepted)
         if not is_ready or not (skips_validation or self._database.admission.validate_if_quick(batch)):
             return super().submit(batch, is_accepted, skips_validation)
-        first_attempt = self._commit(is_accepted, copy_batch(batch), 0)
+        admission = self._database.admission
+        if skips_validation or is_accepted or admission.has_schemas:
+            first_attempt = self._commit(is_accepted, copy_batch(batch), 0)
+        else:  # The writer refuses it if a commit that this member lacks brings a schema.
+            first_attempt = admission.enqueue(copy_batch(batch), is_accepted, skips_validation=False)
         return self._run_uninterrupted(self._write_if_locked(first_attempt, batch, is_accepted))
+
+    async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
+        if not skips_validation and not self.is_leaving and not stays_within(batch, None):
+            await self.notes.catch_up()  # This member validates for all shards, so it needs the latest schemas.
+        return await super()._write(batch, is_accepted, skips_validation)
+
+    async def write_frame(self, batch: Batch, submit: Callable[[Batch], Awaitable[Applied]]) -> Applied:
+        await self.wait_for_locks(batch, is_accepted=True)
+        return await self.notes.past_locks(lambda: submit(copy_batch(batch)), self._lock_deadline())
 
     async def _write_if_locked(
         self, first_attempt: Awaitable[list[CommandResult]], batch: Batch, is_accepted: bool

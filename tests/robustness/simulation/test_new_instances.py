@@ -37,7 +37,12 @@ def deleted_since(db, position):
 
 def test_each_instance_of_a_new_shard_reports_the_deletion_of_a_reused_id(cluster):
     db = SimulatedDb(cluster, 0)
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     position = reuse_ids(db)
     expected = deleted_since(db, position)
     assert len(expected) == 8
@@ -53,7 +58,12 @@ def test_each_instance_of_a_new_shard_reports_the_deletion_of_a_reused_id(cluste
 
 def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
     db = SimulatedDb(cluster, 0)
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     for batch in range(30):
         db.store({f"ballast/{batch}-{number}": {"Text": "x" * 100} for number in range(10)}, "Ballast")
     position = reuse_ids(db)
@@ -67,7 +77,12 @@ def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
 def test_all_instances_of_a_new_shard_count_the_old_versions_at_the_switch(cluster):
     """An ETL task or a subscription that starts on one that does not would send all documents again."""
     db = SimulatedDb(cluster, 0)
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     db.store({f"things/{number}": {} for number in range(12)})
     old_vector = cluster.nodes[0].find(NAME).database.change_vector
     vectors = []
@@ -87,7 +102,12 @@ def test_all_instances_of_a_new_shard_count_the_old_versions_at_the_switch(clust
 
 def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):
     db = SimulatedDb(cluster, 0)
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    db.ask(
+        "PUT",
+        "/admin/databases",
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        name=NAME,
+    )
     position = reuse_ids(db)
 
     failure = OperationFailed("the disk has failed")

@@ -40,7 +40,7 @@ Result = TypeVar("Result")
 
 def obstacle_of(record: Record, state: ClusterState) -> str:
     """Return what the conversion of a database waits for, or "". Beside an older node, no command can note that."""
-    if strong.is_converting(record) and (older := state.nodes_below(Feature.STRONG_DATABASES)):
+    if strong.is_converting_in_place(record) and (older := state.nodes_below(Feature.STRONG_DATABASES)):
         return f"node {', '.join(sorted(older))} runs a version before 0.4.0"
     return strong.conversion_of(record).waits_for
 

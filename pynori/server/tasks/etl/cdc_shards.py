@@ -7,7 +7,7 @@ The instances of each shard replicate independently, though. A failover can thus
 while the sink's position survives on another shard. To guard against that, the sink waits after each commit until all
 Members have it (`settle`). In addition, the state that a commit stores asks for that commit's documents to be read from
 the source again, and only the next commit withdraws the request. Any change of the Members ends the run, so the next
-run repairs those documents.
+run repairs those documents. Strong shards lose no part, and need none of this.
 """
 
 from __future__ import annotations
@@ -66,7 +66,8 @@ class ShardedHoldings(Holdings):
         self._shards = instance.shards
         self._map = instance.shards.map
         self._loop = asyncio.get_running_loop()
-        self.can_lose_parts = any(len(shard.members) > 1 for shard in self._map.shards)
+        self._replicated = [shard for shard in self._map.shards if len(shard.members) > 1 and not shard.is_strong]
+        self.can_lose_parts = bool(self._replicated)
 
     @with_our_errors
     def get(self, id: str) -> StoredDocument | ForeignDocument | None:
@@ -123,11 +124,10 @@ class ShardedHoldings(Holdings):
 
     async def settle(self) -> None:
         """Wait until all Members of each shard have its writes. Raises Unavailable if the Members have changed."""
-        replicated = [shard for shard in self._map.shards if len(shard.members) > 1]
         send = self._shards.network.send
         await together(
             send(Instance.of(shard, node), REPLICATED, (len(shard.members) - 1,))
-            for shard in replicated
+            for shard in self._replicated
             for node in shard.members
         )
         if _members(self._shards.map.shards) != _members(self._map.shards):
@@ -156,7 +156,7 @@ class ShardedHoldings(Holdings):
 
 
 def _members(shards: Sequence[Shard]) -> dict[str, set[str]]:
-    return {shard.group_id: set(shard.members) for shard in shards}
+    return {shard.group_id: set() if shard.is_strong else set(shard.members) for shard in shards}
 
 
 def _etags_of(mark: Mark) -> dict[str, int]:

@@ -72,6 +72,7 @@ class ShardRestore:
         self._state = server.state
         self._name = name
         self._parts = parts
+        self._instance_ids: dict[str, str] = {}  # of the filled shards, by the ids of their groups
 
     def _shard_of(self, part: Part) -> Shard:
         return self._state.sharded.find(self._name).numbered(part.shard)
@@ -131,9 +132,17 @@ class ShardRestore:
                 rows = restoration.rows
                 arguments = (self._state.raft_index, rows.summary, len(rows.blocks), restoration.takes_images)
                 instance = Instance.of(self._shard_of(part), node)
-                await self._server.sharding.network.send(instance, FILL, arguments, _sent_pieces(restoration, check))
+                filling = self._server.sharding.network.send(
+                    instance, FILL, arguments, _sent_pieces(restoration, check)
+                )
+                self._instance_ids[instance.group_id] = await filling
 
         await together(map(fill_on, by_node))
+
+    async def make_strong(self) -> None:
+        """Begin the sequences of the filled shards. If that is not possible yet, a conversion follows the restore."""
+        if all(self._instance_ids.values()) and await self._server.sharding.changes.can_become_strong(self._name):
+            await self._state.sharded.propose("adopt", database=self._name, sources=self._instance_ids)
 
     async def until_served(self) -> None:
         names = [self._shard_of(part).name for part, _ in self._parts]
@@ -170,15 +179,15 @@ async def serve_fill(
     summary: Any,
     block_count: int,
     takes_images: bool,
-) -> None:
-    """Make the files of a shard from a stream. They are served when the restore has ended."""
+) -> str:
+    """Make the files of a shard from a stream, and return their id. They are served when the restore has ended."""
     await server.state.wait_for_index(raft_index)
     blocks = [await anext(pieces) for _ in range(block_count)]
     rows = Rows(msgspec.convert(summary, Summary), [(Piece(piece), packed) for piece, packed in blocks], name)
     filling = _Filling(server, name, group_id)
     running = server.tasks.start(f"restore of {name}", filling.run(rows, pieces, takes_images))
     try:
-        await asyncio.shield(filling.filled)
+        return await asyncio.shield(filling.filled)
     except asyncio.CancelledError:
         running.cancel()
         raise
@@ -192,7 +201,7 @@ class _Filling:
         self._name = name
         self._group_id = group_id
         self._loop = asyncio.get_running_loop()
-        self.filled: asyncio.Future[None] = self._loop.create_future()
+        self.filled: asyncio.Future[str] = self._loop.create_future()
 
     @property
     def _is_deleted(self) -> bool:
@@ -240,7 +249,7 @@ class _Filling:
         """Report the shard as filled, wait for the whole restore to end, and then serve it unless it was deleted."""
         try:
             await _erase_batches(database)
-            self.filled.set_result(None)
+            self.filled.set_result(database.id)
             while not self._is_deleted and self._server.state.records.restoring_on(self._name):
                 await self._server.sharding.network.next_change()
         except BaseException:

@@ -20,6 +20,8 @@ interface Status {
   Joining: string[] | null;
   HasMajority: boolean | null;
   Members: { NodeTag: string; State: string; Lag: number | null }[];
+  /** Only a sharded database has them. The page of each shard lists its members. */
+  Shards?: { Number: number; HasMajority: boolean | null }[];
 }
 
 const PATH = "admin/databases/consistency";
@@ -41,6 +43,7 @@ function Convert({ database, status }: { database: string; status: Status }) {
     >
       <p>{MEANINGS[mode]}</p>
       {!cancels && <p class="quiet">The database stays in use, but its writes wait during the last step.</p>}
+      {!cancels && status.Shards && <p class="quiet">Each shard is copied into a new one, so its nodes need room for both.</p>}
     </Action>
   );
 }
@@ -72,6 +75,7 @@ function Voters({ status }: { status: Status }) {
 export function Consistency({ database }: { database: string }) {
   const status = useSteady(useAnswer<Status>({ path: pathOf(PATH, { name: database }) }, POLL_MS).value);
   if (!status) return null;
+  const stopped = status.Shards?.filter((shard) => !shard.HasMajority).map((shard) => shard.Number);
   return (
     <section class="stack" aria-labelledby="consistency">
       <h2 id="consistency">{status.Consistency} consistency</h2>
@@ -86,17 +90,17 @@ export function Consistency({ database }: { database: string }) {
           {status.Voters?.join(", ")}.
         </p>
       )}
-      {status.HasMajority === false && <p class="error">The database has no majority, and refuses requests.</p>}
+      {status.HasMajority === false && <p class="error">{stopped ? `Shard ${stopped.join(", ")}` : "The database"} has no majority, and refuses requests.</p>}
       {status.IsConverting && (
         <p class="note">
           It is being converted to {status.Wanted.toLowerCase()} consistency
           {status.WaitsFor ? `, and waits: ${status.WaitsFor}` : "."}
         </p>
       )}
-      {status.Consistency === "Strong" && <Voters status={status} />}
-      <div>
+      {status.Consistency === "Strong" && !status.Shards && <Voters status={status} />}
+      {!database.includes("$") && <div>
         <Convert database={database} status={status} />
-      </div>
+      </div>}
     </section>
   );
 }

@@ -337,7 +337,7 @@ export function Group({ database }: { database: string }) {
   return (
     <>
       <Heading title="Group" note="The nodes that hold this database. Clients prefer the first member.">
-        {group && !isStrong && !database.includes("$") && <Divide database={database} label="Shard the database" />}
+        {group && !database.includes("$") && <Divide database={database} label="Shard the database" />}
         {free.length > 0 && (
           <Action
             label="Add node"
@@ -372,7 +372,7 @@ export function Group({ database }: { database: string }) {
         </p>
       )}
       <Loaded answer={answer}>{(loaded) => <Topology group={loaded} instances={instances} isDown={isDown} />}</Loaded>
-      {group && may("operator") && !database.includes("$") && <Consistency database={database} />}
+      {group && may("operator") && <Consistency database={database} />}
       {may("operator") && <Decisions database={database} />}
     </>
   );

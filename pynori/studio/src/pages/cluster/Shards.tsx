@@ -8,6 +8,7 @@ import { useSteady } from "../../parts/steady";
 import { link } from "../../route";
 import { pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
+import { Consistency } from "./Consistency";
 
 interface Shard {
   /** It is -1 for the original of a database that is being converted. */
@@ -170,6 +171,7 @@ export function Shards({ database }: { database: string }) {
           </>
         )}
       </Loaded>
+      {may("operator") && <Consistency database={database} />}
     </>
   );
 }

@@ -53,7 +53,7 @@ function creation({ name, copies = "1", shards = "", consistency, ...rest }: Val
   const Topology = Members.length ? { Members } : undefined;
   const Shards = Object.fromEntries(Array.from({ length: Number(shards) }, (_, number) => [number, Topology ?? {}]));
   const hasReplicas = (Members.length || Number(copies)) > 1;
-  const Settings = hasReplicas && !shards ? { "Replication.Consistency": consistency } : undefined;
+  const Settings = hasReplicas ? { "Replication.Consistency": consistency } : undefined;
   return {
     method: "PUT",
     path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
@@ -89,7 +89,7 @@ export function CreateDatabase() {
             options: ["Strong", "Eventual"],
             hint:
               "Strong replicas act as one server, and survive the loss of a node if the cluster has three. " +
-              "Eventual ones always take writes, which may conflict. A sharded database is always eventual.",
+              "Eventual ones always take writes, which may conflict.",
           },
           {
             name: "shards",

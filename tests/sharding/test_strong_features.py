@@ -1,0 +1,156 @@
+"""Conversions, backups, kept folders and other features of databases whose shards are strong groups."""
+
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.sharding.databases import Refused, put
+from tests.sharding.test_backups import back_up, exported, restored
+from tests.sharding.test_folders import delete
+from tests.sharding.test_room import command
+from tests.sharding.test_tasks import replicate
+from tests.sharding.transfers import ACCOUNTS, BALANCE, Transfers
+from tests.waiting import wait_until
+
+STRONG = {"Replication.Consistency": "Strong"}
+PATH = "/admin/databases/consistency"
+
+
+@pytest.fixture
+def db(cluster):
+    with cluster.database(2, 3, Settings=STRONG) as database:
+        yield database
+
+
+def consistency_of(db):
+    return db.server.ask("GET", PATH, name=db.name)
+
+
+def ask_for(db, mode):
+    db.server.ask("POST", PATH, name=db.name, mode=mode)
+
+
+def wait_for_mode(db, mode):
+    wait_until(lambda: db.status()["Consistency"] == mode)
+
+
+def serving(db, field):
+    return [shard[field] for shard in db.status()["Shards"] if shard["State"] == "Serving"]
+
+
+def count_cluster_wide(db, ids, stop):
+    """Raise a number in some documents together until `stop` is set, and return its last value."""
+    count = 0
+    while not stop.wait(0.05):
+        count += 1
+        vectors = [document and document["@metadata"]["@change-vector"] for document in map(db.load, ids)]
+        puts = (put(id, {"Count": count}, change_vector=vector) for id, vector in zip(ids, vectors, strict=True))
+        db.save(*puts, TransactionMode="ClusterWide")
+    return count
+
+
+def test_shards_are_converted_both_ways_under_load(cluster):
+    stop = threading.Event()
+    with cluster.database(2, 3) as db, ThreadPoolExecutor(1) as threads:
+        buckets = serving(db, "Buckets")
+        ids = [db.id_in(0), db.id_in(1)]
+        with Transfers([db.through(node) for node in cluster.nodes]) as transfers:
+            counting = threads.submit(count_cluster_wide, db, ids, stop)
+            try:
+                code, output = command(cluster.nodes[0], "consistency", db.name, "strong")
+                assert code == 0 and "is strong" in output and "shard 3" in output, output
+                transfers.wait_for_more()
+                db.save(put("unguarded/1", {}), TransactionMode="ClusterWide")
+                ask_for(db, "eventual")
+                wait_for_mode(db, "Eventual")
+                transfers.wait_for_more()
+            finally:
+                stop.set()
+        assert transfers.faults(db) == transfers.failures == []
+        assert [counting.result()] * 2 == [db.load(id)["Count"] for id in ids]
+        assert serving(db, "Buckets") == buckets
+        with pytest.raises(Refused, match="409"):
+            db.save(put("unguarded/1", {}), TransactionMode="ClusterWide")
+
+
+def test_a_conversion_is_cancelled_by_the_setting_or_the_command(cluster):
+    db = cluster.create(2)
+    db.store({f"things/{number}": {"Text": "x" * 1_000} for number in range(100)})
+    db.ask("POST", "/admin/replication/pause", shardNumber=0)  # The copy cannot finish.
+    for cancel in (
+        lambda: ask_for(db, "eventual"),
+        lambda: db.server.ask("POST", "/admin/resharding/cancel", name=db.name),
+    ):
+        ask_for(db, "strong")
+        wait_until(lambda: db.status()["Resharding"])
+        assert db.server.ask("GET", "/databases", name=db.name)["IsConverting"]
+        cancel()
+        wait_until(lambda: not consistency_of(db)["IsConverting"])
+        assert consistency_of(db)["Wanted"] == "Eventual"
+        assert serving(db, "Number") == [0, 1]
+    delete(db, hard=True)
+
+
+def test_a_division_into_replicated_shards_makes_them_strong_unless_it_is_cancelled(plain):
+    plain.store({f"things/{number}": {"Text": "x" * 1_000} for number in range(100)})
+    server = plain.server
+    server.ask("POST", "/admin/resharding/divide", name=plain.name, shards=2, replicationFactor=3, bytesPerSecond=1)
+    server.ask("POST", "/admin/resharding/cancel", name=plain.name)
+    assert not server.ask("GET", "/admin/databases", name=plain.name)["Settings"]
+    plain.reshard("divide", shards=2, replicationFactor=3)
+    assert plain.status()["Consistency"] == "Strong"
+    assert server.ask("GET", "/admin/databases", name=plain.name)["Settings"] == STRONG
+
+
+def test_kept_folders_have_whole_batches_and_become_strong_again(cluster, db):
+    with Transfers([db.through(node) for node in cluster.nodes]) as transfers:
+        delete(db, hard=False)
+    db.server.ask("PUT", "/admin/databases", {}, name=db.name)
+    assert transfers.faults(db) == []
+    db.store({f"things/{number}": {} for number in range(9)})
+    wait_for_mode(db, "Strong")
+    assert transfers.faults(db) == []
+    db.store({id: {} for id in ACCOUNTS}, "Accounts")
+
+
+def test_a_dead_node_stops_no_backup_and_delays_a_conversion(own_cluster, tmp_path):
+    db = own_cluster.create(3, 3, Settings=STRONG)
+    with Transfers([db.through(node) for node in own_cluster.nodes]) as transfers:
+        own_cluster.nodes[2].kill()
+        transfers.wait_for_more()
+        file = back_up(db, tmp_path / "backups")
+        assert ACCOUNTS[0].encode() in exported(db)
+    ask_for(db, "eventual")
+    wait_until(lambda: "node C" in (consistency_of(db)["WaitsFor"] or ""))
+    db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
+    delete(db, hard=False)
+    own_cluster.nodes[2].start()
+    with restored(db, file) as copy:
+        assert copy.status()["Consistency"] == "Strong"
+        assert sum(copy.load(id)["Balance"] for id in ACCOUNTS) == BALANCE * len(ACCOUNTS)
+        copy.store({id: {} for id in ACCOUNTS}, "Accounts")
+    db.server.ask("PUT", "/admin/databases", {}, name=db.name)
+    assert transfers.faults(db) == []
+
+
+def test_a_schema_binds_all_shards_on_all_nodes_at_once(cluster, db):
+    ids = [db.id_in(0), db.id_in(1)]
+    commits = [shard["LastCommit"] for shard in consistency_of(db)["Shards"]]
+    validators = {"Things": {"Schema": '{"required": ["Name"]}'}}
+    db.ask("POST", "/admin/schema-validation/config", {"ValidatorsPerCollection": validators})
+    for node, written in itertools.product(cluster.nodes, (ids, ids[:1], ids[1:])):
+        with pytest.raises(Refused, match="Name"):
+            db.through(node).store({id: {} for id in written})
+    for shard, earlier in zip(consistency_of(db)["Shards"], commits, strict=True):
+        assert shard["LastCommit"] > earlier
+
+
+def test_replication_reaches_documents_that_batches_keep_locking(cluster, db, plain):
+    plain.store({id: {"Balance": BALANCE, "Records": []} for id in ACCOUNTS}, "Accounts")
+    ids = [db.id_in(0), db.id_in(1)]
+    plain.store({id: {} for id in ids})
+    with Transfers([db.through(node) for node in cluster.nodes]):
+        replicate(plain, db)
+        wait_until(lambda: all(map(db.load, ids)))
