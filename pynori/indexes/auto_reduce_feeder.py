@@ -65,13 +65,20 @@ class GroupFeeder:
     ) -> Iterator[ReducedGroup]:
         """Reduce the changed groups, and yield those whose entries the caller must write.
 
-        The engine does not tell which groups it has written, so it gets no `plain` fields while that must be known.
+        While some groups fail, the engine gets no `plain` fields, so that their recovery is noticed.
         """
         if self.failures is not None:
             return _track_failures(self.groups.reduce(function, () if self.failures else plain), result, self.failures)
         if self.log.is_followed:
-            return self.log.record(position_of(writer), self.groups.reduce(function))
+            return self._reduce_and_log(position_of(writer), function, plain)
         return self.groups.reduce(function, plain)
+
+    def _reduce_and_log(
+        self, position: int, function: ReduceFunction | RowReduce, plain: Sequence[tuple[bytes, int]]
+    ) -> Iterator[ReducedGroup]:
+        group_ids: list[str] = []
+        yield from self.groups.reduce(function, plain, group_ids)
+        self.log.record(position, group_ids)
 
 
 def _track_failures(

@@ -7,7 +7,6 @@ one position to another. Changes are known only along an unbroken chain of them,
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from pynori.indexes.progress import IndexProgress
@@ -15,7 +14,6 @@ from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot, IndexWriter
-    from pynori_core.reduce import ReducedGroup
 
 CHANGES_MAX: Final = 50_000  # Their ids take about 4 MB.
 
@@ -49,12 +47,8 @@ class GroupLog(Locked):
                 since += len(batch)
             return group_ids if since == position else None
 
-    def record(self, start: int, groups: Iterable[ReducedGroup]) -> Iterator[ReducedGroup]:
-        """Yield all groups of a batch, and log them. If it is not committed, the next batch takes its place."""
-        group_ids = []
-        for group in groups:
-            group_ids.append(group.entry_id)
-            yield group
+    def record(self, start: int, group_ids: list[str]) -> None:
+        """Log the groups of a batch. If it is not committed, the next batch takes its place."""
         end = start + len(group_ids)
         with self._lock:
             if end > self._followed_until:

@@ -33,6 +33,7 @@ COMMIT_SIZE_BYTES: Final = 256 * MIB  # The parts of many shards may not fit int
 # A merge must not wait for a slow reader. The pages that one retains count in `size_bytes`, which the cache bounds.
 SCRATCH_BYTES_MAX: Final = 1 << 50
 LATE_ENTRIES_MAX: Final = 5_000  # Each query sorts them, so with more the next change leads to a whole merge.
+DIGEST_SIZE_BYTES: Final = 16  # A shorter key is its own id, so that an update writes fewer pages, and in their order.
 GROUP_NUMBER_DIGITS: Final = 16  # The id of a result begins with them.
 
 
@@ -69,7 +70,7 @@ class GroupMerge:
         self._feeder = _make_feeder(definition, database)
         self._feeder.failures = self._failures
         self._store = earlier.store if earlier else IndexStore.create(None, scratch_bytes_max=SCRATCH_BYTES_MAX)
-        self._keys = list(earlier.keys) if earlier else []
+        self._keys = earlier.keys if earlier else []  # Queries of earlier commits share it, so it may only grow.
         self._failed_vector_count = 0
         self._is_whole = earlier is None
         self._last_early_entry = earlier.last_early_entry if earlier else 0
@@ -81,8 +82,11 @@ class GroupMerge:
         self._writer = self._store.write()
         self._feeder.start(self._writer)
         self._groups = self._feeder.groups
-        while self._keys and not self._groups.rows(self._keys[-1]):  # The engine numbers on from the last live group.
-            self._keys.pop()
+        count = len(self._keys)
+        while count and not self._groups.rows(self._keys[count - 1]):  # The engine numbers on from the last live group.
+            count -= 1
+        if count < len(self._keys):
+            self._keys = self._keys[:count]
 
     def add(self, id_prefix: str, part: Part) -> None:
         """Add a part that will never be replaced."""
@@ -105,7 +109,7 @@ class GroupMerge:
         return self._commit()
 
     def _put_group(self, key: bytes) -> None:
-        id = blake2b(key, digest_size=16).hexdigest()
+        id = key.hex() if len(key) < DIGEST_SIZE_BYTES else blake2b(key, digest_size=DIGEST_SIZE_BYTES).hexdigest()
         rows = [(key, row) for row in self.parts.take_rows(key)]
         group_count = self._groups.group_count
         self._groups.put(id, rows[:ROWS_PER_ID_MAX])

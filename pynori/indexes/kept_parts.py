@@ -5,6 +5,7 @@ A sum of fractions and `First()` depend on that order, so it must not be the one
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from typing import Final
 
 import msgspec
@@ -23,7 +24,7 @@ class KeptParts:
 
     def __init__(self) -> None:
         self._keys: dict[str, bytes] = {}  # by id
-        self._records: dict[bytes, list[bytes]] = {}  # by key. Each has an id, ID_END and the encoded rows.
+        self._records: dict[bytes, list[bytes]] = {}  # by key, sorted. Each has an id, ID_END and the encoded rows.
         self.changed_keys: set[bytes] = set()
         self.size_bytes = 0
         self.counted_bytes = 0  # of the key and the first row of each group that it has ever had
@@ -37,8 +38,7 @@ class KeptParts:
         prefix = id.encode() + ID_END
         if (old_key := self._keys.pop(id, None)) is not None:
             records = self._records[old_key]
-            old_record = next(record for record in records if record.startswith(prefix))
-            records.remove(old_record)
+            old_record = records.pop(bisect_left(records, prefix))
             self.size_bytes -= len(old_key) + len(old_record) + PART_OVERHEAD_BYTES
             self.changed_keys.add(old_key)
         if part is None:
@@ -49,7 +49,7 @@ class KeptParts:
             self.size_bytes += GROUP_OVERHEAD_BYTES
             self.counted_bytes += len(key) + len(rows[0])
         record = prefix + msgspec.msgpack.encode(rows)
-        self._records[key].append(record)
+        insort(self._records[key], record)
         self._keys[id] = key
         self.size_bytes += len(key) + len(record) + PART_OVERHEAD_BYTES
         self.changed_keys.add(key)
@@ -60,4 +60,4 @@ class KeptParts:
         if not records:
             del self._records[key]
             self.size_bytes -= GROUP_OVERHEAD_BYTES
-        return [row for record in sorted(records) for row in _decode_rows(record.partition(ID_END)[2])]
+        return [row for record in records for row in _decode_rows(record.partition(ID_END)[2])]

@@ -4,7 +4,6 @@ import random
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 import pytest
 
@@ -202,7 +201,7 @@ def test_a_log_knows_only_unbroken_chains_and_stops_when_nobody_reads():
     log = group_log.GroupLog()
 
     def record(start, ids):
-        list(log.record(start, (SimpleNamespace(entry_id=id) for id in ids)))
+        log.record(start, list(ids))
 
     assert not log.is_followed
     assert log.follow(None, 0) is None

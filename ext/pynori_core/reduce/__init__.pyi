@@ -57,13 +57,17 @@ class ReduceStore:
         self, documents: DocumentSnapshot, collection: str | None, since_etag: int, *, documents_max: int = ...
     ) -> Fed: ...
     def reduce(
-        self, function: ReduceFunction | RowReduce, fields: Sequence[tuple[bytes, int]] = ()
+        self,
+        function: ReduceFunction | RowReduce,
+        fields: Sequence[tuple[bytes, int]] = (),
+        entry_ids: list[str] | None = None,
     ) -> Iterator[ReducedGroup]:
         """Reduce all groups that changed since this object was made or last reduced; go through all of it before the
         commit. A group whose function failed is reduced as a whole when it changes again. Groups come by their keys.
 
         fields: (name, number) of the fields of a RowReduce's results; for a SumReduce the parts of the key, the sums
         and the count. Then a group with plain values, or without rows, is not yielded: its entry is put natively.
+        entry_ids: gets the `entry_id` of each changed group, also of those that are not yielded.
         """
 
     def group_ids(self) -> Iterator[tuple[str, str]]:

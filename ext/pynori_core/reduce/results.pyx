@@ -181,6 +181,15 @@ cdef ReducedGroup results_next(Results results):
     return made
 
 
+cdef int results_list_ids(Results results, list entry_ids) except -1:
+    cdef uint8_t id[2 * GROUP_SIZE]
+    cdef size_t place, size
+    for place in range(results.reduction.count):
+        size = entry_id_write(results.reduction.state, group_at(results, place), id)
+        entry_ids.append((<char*>id)[:size].decode("ascii"))
+    return 0
+
+
 cdef inline const ChangedGroup* group_at(Results results, size_t place) noexcept nogil:
     return &results.reduction.groups[results.reduction.by_key[place].index]
 

@@ -171,13 +171,15 @@ cdef class ReduceStore:
     def row_count(self):
         return entries_of(self, &self.state.trees.rows)
 
-    def reduce(self, function not None, fields=()):
+    def reduce(self, function not None, fields=(), list entry_ids=None):
         """Reduce all groups that changed since this object was made or last reduced."""
         cdef Results results = results_open(self.writer, &self.state)
         if fields:
             results_fields(results, list(fields))
         results_reduce(results, function)
         self.reduced_count += results.reduction.count
+        if entry_ids is not None:
+            results_list_ids(results, entry_ids)
         while (group := results_next(results)) is not None:
             yield group
 
