@@ -42,8 +42,8 @@ class _AllShards:
     def load(self, ids: Sequence[str], *, metadata_only: bool) -> _Loaded:
         return _Loaded(sum(document is not None for document in self._reads.fetch(ids, has_json=False)))
 
-    def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes:
-        return b"" if self._reads.has_prefix(prefix) else NO_DOCUMENTS
+    def list_by_prefix(self, prefix: str, *, matches: str, start: int, page_size: int, metadata_only: bool) -> bytes:
+        return b"" if self._reads.has_prefix(prefix, matches, start) else NO_DOCUMENTS
 
 
 async def search(database: SearchedDatabase, work: Callable[[NumberedDocuments], Result]) -> Result:

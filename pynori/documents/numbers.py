@@ -4,7 +4,8 @@ An id generator knows only the numbers that it has handed out. It knows nothing 
 replication or from a client that numbers them itself. So generators use this module to skip the ids that are taken.
 
 Ids are stored in alphabetical order, which makes the search cheap. If one prefix lookup finds no id that begins with
-`users/12`, then a whole block such as 12000 to 12999 is free.
+`users/12`, then a whole block such as 12000 to 12999 is free. So it is if the few ids with that prefix all have another
+length, as `users/1234` has.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the 
 POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.
 NEAR_TRIES = 1_000  # After this many taken numbers, the search doubles its window at each step.
 LOADED_AT_ONCE_MAX = 128  # Up to this many ids, loading them all is faster than a search by prefixes.
+MEASURED_BLOCK_SIZE_MIN = 100  # A smaller block is loaded, whatever the lengths of the ids with its prefix.
+MEASURED_IDS_MAX = 20_000  # Comparing their lengths takes about a millisecond.
 NO_DOCUMENTS = b'{"Results":[]}'
 
 
@@ -28,7 +31,9 @@ class NumberedDocuments(Protocol):
     def conflict_count(self) -> int: ...
     def head(self, id: str) -> Any: ...
     def load(self, ids: Sequence[str], *, metadata_only: bool) -> Any: ...
-    def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes: ...
+    def list_by_prefix(
+        self, prefix: str, *, matches: str, start: int, page_size: int, metadata_only: bool
+    ) -> bytes: ...
 
 
 def id_prefix(collection: str) -> str:
@@ -67,7 +72,7 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
         size = 1  # The size of the block that ends at `high`, whose numbers share a prefix.
         while in_blocks and (high + 1) % (size * 10) == 0 and high + 1 - size * 10 >= max(low, 1):
             size *= 10
-        while size > 1 and has_prefix(database, f"{prefix}{high // size}"):
+        while size > 1 and _may_have_block(database, f"{prefix}{high // size}", size, suffix):
             size //= 10
         if size == 1:  # Load the rest of this hundred at once, since each lookup may be a call to another shard.
             rest = range(max(low, high - high % 100), high + 1)
@@ -76,6 +81,15 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
             size = len(rest)
         high -= size
     return None
+
+
+def _may_have_block(database: NumberedDocuments, stem: str, size: int, suffix: str) -> bool:
+    """Return whether a document may have one of the `size` ids that consist of `stem`, more digits and `suffix`."""
+    if not has_prefix(database, stem):
+        return False
+    if size < MEASURED_BLOCK_SIZE_MIN or has_prefix(database, stem, start=min(size, MEASURED_IDS_MAX)):
+        return True
+    return has_prefix(database, stem, matches="?" * len(f"{size - 1}{suffix}"))
 
 
 def _highest_taken(database: NumberedDocuments, prefix: str, suffix: str, ascending: range) -> int | None:
@@ -97,8 +111,10 @@ def are_free(database: NumberedDocuments, ids: Sequence[str]) -> bool:
         return False
 
 
-def has_prefix(database: NumberedDocuments, prefix: str) -> bool:
-    return database.list_by_prefix(prefix, page_size=1, metadata_only=True) != NO_DOCUMENTS
+def has_prefix(database: NumberedDocuments, prefix: str, matches: str = "", start: int = 0) -> bool:
+    """Return whether more than `start` ids have a prefix, and a rest that fits the pattern `matches`, if given."""
+    listing = database.list_by_prefix(prefix, matches=matches, start=start, page_size=1, metadata_only=True)
+    return listing != NO_DOCUMENTS
 
 
 def exists(database: NumberedDocuments, id: str) -> bool:

@@ -16,7 +16,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, closing
+from contextlib import AbstractAsyncContextManager, closing, suppress
 from functools import partial
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -31,7 +31,7 @@ from pynori.documents.locks import Lock
 from pynori.documents.numbers import has_prefix
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import answer
-from pynori.errors import DatabaseClosed, DatabaseNotRelevant, ShardMoved, with_our_errors
+from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
@@ -255,8 +255,11 @@ class ShardInstance(ABC):
         )
         return result
 
-    async def has_prefix(self, prefix: str) -> bool:
+    async def has_prefix(self, prefix: str, matches: str, start: int) -> bool:
         shards = self.shards
+        if matches or start:
+            with suppress(PynoriError):  # A node of version 0.3.0 lacks this call.
+                return any(await shards.call_each(shards.map.all_shards(), "has pattern", prefix, matches, start))
         return any(await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), "has prefix", prefix)))
 
     # ---- the calls of other shards, which PROTOCOL.md lists
@@ -324,8 +327,9 @@ class ShardInstance(ABC):
         with closing(self._database.snapshot()) as snapshot:
             return answer(snapshot, question)
 
-    def serve_has_prefix(self, prefix: str) -> bool:
-        return bool(self._database.conflict_count) or has_prefix(self._database, prefix)  # a listing omits conflicts
+    def serve_has_prefix(self, prefix: str, matches: str = "", start: int = 0) -> bool:
+        has_conflicts = bool(self._database.conflict_count)  # A listing omits them.
+        return has_conflicts or has_prefix(self._database, prefix, matches, start)
 
 
 async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = True) -> AsyncGenerator[Fetched, None]:
