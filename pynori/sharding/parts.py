@@ -7,17 +7,21 @@ which shard. `Part` holds those commands in the form in which they are sent to a
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import (
     Batch,
     CommandResult,
+    bodies_size,
     command_buckets,
     export_commands,
+    extension_payloads,
     import_commands,
     key_of,
+    place_results,
+    positions_by_shard,
     select_commands,
 )
 
@@ -36,8 +40,7 @@ LOCAL, ANY_SHARD, ALL_SHARDS = -1, -2, -3
 # Up to this many new documents without an id go to the shard of another document of their batch, which may save a
 # two-phase commit. More of them go to a random shard, or a bulk insert would put all of its documents into one.
 JOINING_IDS_MAX: Final = 64
-_EXTEND: Final = 9  # the kind of an exported command that changes an extension
-_ORDER_SIZE: Final = 2  # the bytes before the payload in the body of such a command
+_NO_SHARD: Final = -2  # stands for the number of an instance that serves no buckets
 
 
 class Part(msgspec.Struct, array_like=True, frozen=True):
@@ -73,7 +76,7 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
     @property
     def size_bytes(self) -> int:
         """The size of its commands' bodies."""
-        return sum(len(command[-1]) for command in self.commands)
+        return bodies_size(self.commands)
 
     def contents(self) -> list[Content]:
         """Return the contents of attachments that have to be stored before the commands run."""
@@ -86,12 +89,8 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
         ids += [id for payload in self._payloads(Kind.SERIES) for id in series_commands.source_ids(payload)]
         return [key_of(id) for id in ids]
 
-    def _payloads(self, kind: Kind) -> Iterator[bytes]:
-        """Yield the payloads of the commands that change extensions of one kind."""
-        for command in self.commands:
-            body = command[-1]
-            if command[0] == _EXTEND and body[0] == kind:
-                yield body[_ORDER_SIZE:]
+    def _payloads(self, kind: Kind) -> list[bytes]:
+        return extension_payloads(self.commands, kind)
 
 
 class Split:
@@ -103,36 +102,26 @@ class Split:
         """Assign each command to its shard. Raises ShardUnavailable if one belongs to a shard that is lost."""
         buckets = command_buckets(batch)
         self.count = len(buckets)
-        self.own: list[int] = []
-        self.has_own_documents = False
-        self.foreign: dict[int, tuple[Shard, list[int]]] = {}  # by the number of the shard
         new_ids_bucket = _bucket_for_new_ids(buckets, rand) if ANY_SHARD in buckets else 0
-        for position, bucket in enumerate(buckets):
-            if bucket == LOCAL:
-                self.own.append(position)
-            elif bucket == ALL_SHARDS:
-                for shard in shard_map.all_shards():
-                    self._add(shard, position, own_group_id)
-            else:
-                self._add(shard_map.owner(new_ids_bucket if bucket == ANY_SHARD else bucket), position, own_group_id)
-
-    def _add(self, shard: Shard, position: int, own_group_id: str) -> None:
-        if shard.group_id == own_group_id:
-            self.own.append(position)
-            self.has_own_documents = True
-        else:
-            self.foreign.setdefault(shard.number, (shard, []))[1].append(position)
+        shards = {shard.number: shard for shard in shard_map.shards}
+        own_number = next((shard.number for shard in shard_map.shards if shard.group_id == own_group_id), _NO_SHARD)
+        positions = positions_by_shard(buckets, shard_map.starts, shard_map.owner_numbers, own_number, new_ids_bucket)
+        if None in positions:
+            raise shard_map.loss_error()
+        self.own = positions.pop(own_number, [])
+        self.has_own_documents = len(self.own) > buckets.count(LOCAL)
+        # The other shards with their positions, by their numbers.
+        self.foreign: dict[int, tuple[Shard, list[int]]] = {
+            number: (shards[number], positions[number]) for number in positions
+        }
 
     def joined(self, own: Sequence[CommandResult], foreign: Mapping[int, Sequence[bytes]]) -> list[CommandResult]:
         """Return the results in the order of the batch. `foreign` has the records of each shard's results."""
-        results: dict[int, CommandResult] = dict(zip(self.own, own, strict=False))
-        for number, records in foreign.items():
-            _, positions = self.foreign[number]
-            for position, record in zip(positions, records, strict=True):
-                # Only a deletion by prefix has several results. It has deleted something if any shard has.
-                if position not in results or not results[position].deleted:
-                    results[position] = CommandResult(record)
-        return [results[position] for position in range(self.count)]
+        results: list[Any] = [None] * self.count
+        place_results(results, self.own, own[: len(self.own)])
+        for number, (_, positions) in self.foreign.items():
+            place_results(results, positions, foreign[number])
+        return results
 
 
 def has_many_new_ids(batch: Batch) -> bool:

@@ -4,8 +4,9 @@ Each command has a destination. That is the bucket of its id (buckets.pxd) or on
 (it stays on this instance), BUCKET_ANY (its id is yet to be generated, so any shard can take it) or BUCKET_ALL (a
 delete by prefix, which every shard must execute).
 
-`command_buckets` lists the destinations, and `select_commands` copies the commands for one shard into a batch of their
-own. `export_commands` turns a batch into tuples, and `import_commands` validates such tuples and rebuilds the batch.
+`command_buckets` lists the destinations, `positions_by_shard` groups them, and `select_commands` copies the commands
+for one shard into a batch of their own. `export_commands` turns a batch into tuples, and `import_commands` validates
+such tuples and rebuilds the batch. `place_results` puts the results of a part where its commands were.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -82,6 +83,64 @@ def command_buckets(Batch batch not None) -> list:
         offset += command.header.size
         buckets.append(command_destination(&command))
     return buckets
+
+
+def positions_by_shard(list buckets not None, list starts not None, list numbers not None, own_number,
+                       int new_ids_bucket) -> dict:
+    """Group the positions of a result of `command_buckets` by the numbers of the shards that execute them.
+
+    The range of buckets from `starts[i]` on belongs to the shard `numbers[i]`. Local commands go to `own_number`.
+    """
+    cdef dict positions = {}
+    cdef Py_ssize_t position
+    cdef int bucket
+    if not starts or len(starts) != len(numbers):
+        raise ValueError("each range of buckets must have a shard")
+    for position in range(len(buckets)):
+        bucket = buckets[position]
+        if bucket == BUCKET_LOCAL:
+            add_position(positions, own_number, position)
+        elif bucket == BUCKET_ALL:
+            for number in dict.fromkeys(numbers):
+                add_position(positions, number, position)
+        else:
+            number = numbers[range_with(starts, new_ids_bucket if bucket == BUCKET_ANY else bucket)]
+            add_position(positions, number, position)
+    return positions
+
+
+cdef int add_position(dict positions, number, Py_ssize_t position) except -1:
+    cdef list earlier = positions.get(number)
+    if earlier is None:
+        positions[number] = [position]
+    else:
+        earlier.append(position)
+    return 0
+
+
+cdef Py_ssize_t range_with(list starts, int bucket) except -1:
+    """Return the index of the last of the ascending `starts` that is not above a bucket."""
+    cdef Py_ssize_t low = 0
+    cdef Py_ssize_t high = len(starts)
+    cdef Py_ssize_t middle
+    while high - low > 1:
+        middle = (low + high) // 2
+        if <int>starts[middle] <= bucket:
+            low = middle
+        else:
+            high = middle
+    return low
+
+
+def place_results(list results not None, list positions not None, part_results):
+    """Put the results of a part, or their records, at its positions in `results`, whose free places have None."""
+    cdef Py_ssize_t position
+    for position, result in zip(positions, part_results, strict=True):
+        if not 0 <= position < len(results):
+            raise IndexError("a position is outside the batch")
+        # Only a deletion by prefix has several results. It has deleted something if any shard has.
+        if results[position] is None or not results[position].deleted:
+            results[position] = CommandResult(result) if type(result) is bytes else result
 
 
 def batch_keys(Batch batch not None) -> tuple:
@@ -170,6 +229,23 @@ cdef tuple export_command(const Command* command):
         decode(command.collection, header.collection_size),
         command.body[order_size:header.body_size],
     )
+
+
+def bodies_size(list commands not None) -> int:
+    """Return the size in bytes of the bodies of exported commands."""
+    cdef size_t size = 0
+    for _, _, _, _, _, _, _, _, body in commands:
+        size += len(body)
+    return size
+
+
+def extension_payloads(list commands not None, uint8_t kind) -> list:
+    """Return the payloads of the exported commands that change extensions of one kind."""
+    cdef list payloads = []
+    for command_kind, _, _, _, _, _, _, _, body in commands:
+        if <int>command_kind == COMMAND_EXTEND and len(body) and body[0] == kind:
+            payloads.append(body[sizeof(ExtensionOrder):])
+    return payloads
 
 
 def import_commands(list commands not None, bint grows=True):

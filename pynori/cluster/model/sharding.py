@@ -54,6 +54,9 @@ class State(StrEnum):
     RETIRED = "Retired"  # its successors serve; each of its instances is deleted when they have all that it has
 
 
+_CURRENT_STATES: Final = (State.SERVING, State.FENCED)
+
+
 @dataclass(frozen=True, slots=True)
 class Shard:
     """One group of a sharded database, as of one moment of the cluster's state."""
@@ -91,7 +94,7 @@ class Shard:
     @property
     def is_current(self) -> bool:
         """Whether requests for its buckets are routed to it, because it is serving or fenced."""
-        return self.state in (State.SERVING, State.FENCED)
+        return self.state in _CURRENT_STATES
 
     @property
     def has_one_copy(self) -> bool:
@@ -133,16 +136,17 @@ class ShardMap:
 
     __slots__ = (
         "_filling",
-        "_owners",
         "_serving",
-        "_starts",
         "groups",
         "id",
         "is_disabled",
         "lost",
         "name",
+        "owner_numbers",
+        "owners",
         "settings",
         "shards",
+        "starts",
     )
 
     def __init__(self, records: Sequence[Mapping[str, Any]]) -> None:
@@ -157,8 +161,9 @@ class ShardMap:
         ranges: list[tuple[int, Shard | None]] = [(start, shard) for shard in self.shards for start, _ in shard.buckets]
         ranges += [(start, None) for start, _ in self.lost]
         ranges.sort(key=lambda range: range[0])
-        self._starts = [start for start, _ in ranges]
-        self._owners = [owner for _, owner in ranges]
+        self.starts = [start for start, _ in ranges]  # the first bucket of each range
+        self.owners = [owner for _, owner in ranges]  # None for a range that is lost
+        self.owner_numbers = [None if owner is None else owner.number for owner in self.owners]
         self._serving = _Ranges(self.shards)
         self._filling = _Ranges(self.targets)
 
@@ -218,9 +223,9 @@ class ShardMap:
 
     def owner(self, bucket: int) -> Shard:
         """Return the shard that holds a bucket. Raises ShardUnavailable if that shard is lost."""
-        shard = self._owners[bisect_right(self._starts, bucket) - 1]
+        shard = self.owners[bisect_right(self.starts, bucket) - 1]
         if shard is None:
-            raise self._loss()
+            raise self.loss_error()
         return shard
 
     def shard_of(self, id: str) -> Shard:
@@ -230,7 +235,7 @@ class ShardMap:
     def all_shards(self) -> Sequence[Shard]:
         """Return the shards, for a request that needs all documents. Raises ShardUnavailable if one is lost."""
         if self.lost:
-            raise self._loss()
+            raise self.loss_error()
         return self.shards
 
     def numbered(self, number: int) -> Shard:
@@ -273,7 +278,7 @@ class ShardMap:
         """The command that gives the buckets of lost shards to a new, empty one."""
         return format_command("database shard add", self.name, replace_lost=True)
 
-    def _loss(self) -> ShardUnavailable:
+    def loss_error(self) -> ShardUnavailable:
         return ShardUnavailable(
             f"the shard of database '{self.name}' with the buckets {describe(self.lost)} was lost with its last node. "
             f"Restore a backup, or give its documents up with: {self.replacement_command}"
