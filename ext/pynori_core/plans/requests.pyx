@@ -338,6 +338,8 @@ cdef Call call_prepare(QueryRequests requests, Call call, decoded, bytes body, f
     if len(call.text) > requests.size_bytes_max:
         return None
     for name, value in call.parameters.items():
+        if name == "__shardContext":   # It has already chosen the shard, and no literal has its name.
+            continue
         if name.startswith("$") or name.startswith("__"):      # one has to be renamed, and a literal takes the other
             return None
         has_decimals = has_decimals or type(value) is float or type(value) is list or type(value) is dict
