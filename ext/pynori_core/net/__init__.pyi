@@ -1,7 +1,7 @@
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from enum import IntEnum
-from typing import final
+from typing import Any, final
 
 class HandOver(IntEnum):
     UNDER_LOAD = 0
@@ -54,3 +54,42 @@ class Network:
     def move_count(self) -> int: ...
     def accept(self, listening_descriptor: int, create_protocol: Callable[[], asyncio.BaseProtocol]) -> None: ...
     def close(self) -> None: ...
+
+class Frames:
+    _receive: Callable[[int, bytes], object]
+    _transport: asyncio.Transport | None
+    _heard_at: float
+    _sent_at: float
+    def __init__(
+        self, receive: Callable[[int, bytes], object], loop: asyncio.AbstractEventLoop, payload_bytes_max: int
+    ) -> None: ...
+    @property
+    def _loop(self) -> asyncio.AbstractEventLoop: ...
+    def send_soon(self, kind: int, payload: bytes) -> None: ...
+    def _flush(self) -> None: ...
+    def data_received(self, data: bytes) -> None: ...
+
+class PlainCalls:
+    channel: Any
+    _lost: str
+    _is_dismissed: bool
+    def __init__(
+        self,
+        serve: Callable[[str, list[Any], AsyncIterator[Any] | None], Any],
+        new_future: Callable[[], asyncio.Future[Any]],
+        encode: Callable[[Any], bytes],
+        decode: Callable[[bytes], Any],
+        pulls: frozenset[str],
+        payload_bytes_max: int,
+    ) -> None: ...
+    @property
+    def _last_begun_id(self) -> int: ...
+    @property
+    def _calls(self) -> dict[int, asyncio.Future[Any]]: ...
+    @property
+    def _inputs(self) -> dict[int, AsyncIterator[Any]]: ...
+    def call(
+        self, name: str, arguments: Sequence[Any], input: AsyncIterator[Any] | None = None
+    ) -> asyncio.Future[Any]: ...
+    def _send(self, kind: int, content: Sequence[Any]) -> None: ...
+    def receive(self, kind: int, payload: bytes) -> None: ...

@@ -182,7 +182,7 @@ class Route:
             return self._call_caught_up(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
-        if request.listener.sharded and (reply := self._orchestrate(request)) is not None:
+        if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
             return reply
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:

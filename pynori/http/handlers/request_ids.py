@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, cast
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -177,7 +177,7 @@ class _Once(msgspec.Struct):
         return response
 
 
-async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Response:
+def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Reply:
     """Run a write on a shard once, and keep its response in memory for a repetition.
 
     The receipt is not enough here, because it has only the results of its own shard.
@@ -186,10 +186,14 @@ async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Cal
     if writing is None or (writing.done() and (writing.cancelled() or writing.exception() is not None)):
         reply = attempt()
         if type(reply) is Deferred and reply.recover is None and shard.is_settled:  # it has gone straight to the writer
-            return cast(Response, await settle(reply))
+            return reply
         writing = asyncio.ensure_future(settle(reply))
         writing.add_done_callback(partial(_count_size, shard, key))
         shard.responses.put(key, writing, ENTRY_SIZE_BYTES)
+    return _copy_response(writing)
+
+
+async def _copy_response(writing: asyncio.Future[Any]) -> Response:
     response: Response = await asyncio.shield(writing)
     return Response(response.status, response.body, response.fields, response.content_type)
 

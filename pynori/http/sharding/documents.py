@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from pynori_core.http import id_in_query
+
 from pynori.http.core.response import Reply
 from pynori.http.handlers.documents import posted_ids
 from pynori.http.sharding import attachments, listings, loads, operations, revisions
-from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.rules import Rules, by_id, each, own, summed
 from pynori.http.sharding.writes import to_first_document
 from pynori.server.server import Server
@@ -58,7 +60,7 @@ RULES: Rules = {
     "GET /collections/stats/detailed": each(collection_statistics),
     "GET /counters": by_id("docid"),
     "POST /counters": own(to_first_document, "any shard"),
-    "GET /docs": own(get, "by id, or each shard"),
+    "GET /docs": Rule(get, "by id, or each shard", forwarded_id=id_in_query),
     "HEAD /docs": by_id("id"),
     "POST /docs": own(post, "by id"),
     "GET /docs/size": by_id("id"),

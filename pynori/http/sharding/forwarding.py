@@ -1,7 +1,7 @@
 """Runs a client's request on one instance of a shard.
 
 The *outer* request is the client's. The *inner* one is a copy of it for the shard. If the instance is on this node, the
-inner request goes straight to its route. Otherwise it is sent as a call, and `serve` rebuilds and runs it on the other
+inner request goes straight to its route. Otherwise it is sent as a call, and `FORWARDER` runs it on the other
 node. A request that continues as a coroutine or a stream is counted in the shard's `request_count`, so that a
 resharding waits for it.
 
@@ -12,20 +12,23 @@ the request, because a handler may require a higher permission, and because oper
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
-from pynori.cluster.model.sharding import plain_name
+from pynori_core.documents import id_bucket
+from pynori_core.http import ForwarderBase, whole_result
+
+from pynori.cluster.model.sharding import Shard, ShardMap, plain_name
 from pynori.errors import InvalidArgument, OperationFailed, Unavailable
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import BodyStream
 from pynori.http.core.intake import claim_of, read_values
 from pynori.http.core.request import Body, Request, RequestListener
 from pynori.http.core.response import (
-    JSON,
     Answer,
+    Deferred,
     Reply,
     Response,
     StreamResponse,
@@ -35,11 +38,11 @@ from pynori.http.core.response import (
 )
 from pynori.http.core.stream import gather
 from pynori.limits import MIB
-from pynori.runtime.net.calls import Items, Streamed
+from pynori.runtime.net.calls import Items, Pending, Streamed
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.calls import Needs
-from pynori.sharding.shards import Instance
+from pynori.sharding.shards import Instance, Network, Shards
 
 CALL: Final = "request"
 INLINE_BODY_SIZE_BYTES_MAX: Final = 8 * MIB  # a larger whole body follows its call as a stream
@@ -92,7 +95,10 @@ def shard_request(
 def run_here(opened: OpenDatabase, inner: ShardRequest) -> Reply:
     """Run a request on an instance that has been admitted. The instance stays until the request has ended."""
     inner.database_name = opened.name
-    reply = inner.route.call(inner, True)
+    return _count_until_end(opened, inner, inner.route.call(inner, True))
+
+
+def _count_until_end(opened: OpenDatabase, inner: ShardRequest, reply: Reply) -> Reply:
     if isinstance(reply, CoroutineType):
         return _counted(opened, inner, reply)
     return _counted_stream(opened, reply) if type(reply) is StreamResponse else reply
@@ -170,40 +176,6 @@ def describe_caller(caller: Caller, database_name: str) -> tuple[Any, ...]:
     return caller.server, permission, caller.id, caller.name, caller.token_id, caller.is_proxied
 
 
-def response_of(result: Any) -> Response | StreamResponse:
-    """Rebuild a response from the result of the call, which `result_of` has made on the other node."""
-    if type(result) is Streamed:
-        status, fields, content_type, size_bytes = result.value
-        return StreamResponse(result.items, content_type, fields, status, size_bytes)
-    status, fields, content_type, body, is_encodable = result
-    response = Response(status, body, fields, JSON if content_type == JSON else content_type)  # its head is cached
-    response.is_encodable = is_encodable
-    return response
-
-
-def serve(
-    listener: RequestListener,
-    opened: OpenDatabase,
-    input: Items | None,
-    method: str,
-    path: str,
-    query: str,
-    fields: dict[bytes, bytes],
-    described_caller: list[Any] | None,
-    body: bytes,
-) -> Any:
-    """Run a request that another node has sent."""
-    route, database_name = listener.find(method, path)
-    if not database_name:
-        raise InvalidArgument(f"{method} {path[:200]} is not a request for a database")
-    caller = ANYBODY if described_caller is None else caller_of(opened.name, *described_caller)
-    inner = ShardRequest(listener, caller, method, path, query, fields, route.for_fields(fields), opened.name, body)
-    if input is not None or (route.reads_values and len(body) > MIB):
-        return _serve_large(opened, inner, input)
-    reply = run_here(opened, inner)
-    return result_of(reply) if type(reply) is Response else _serve_later(inner, reply)
-
-
 def caller_of(group: str, server: int, held: int, id: str, name: str, token_id: str, is_proxied: bool) -> Caller:
     databases = {plain_name(group).lower(): Permission(held)}
     return Caller(Permission(server), databases, id, name, token_id=token_id, is_proxied=is_proxied)
@@ -225,9 +197,14 @@ async def _serve_later(inner: Request, reply: Reply) -> Any:
         inner.release()
 
 
+def _render(inner: Request, deferred: Deferred, result: object) -> Any:
+    reply = deferred.render(result)
+    return whole_result(reply) if type(reply) is Response else _serve_later(inner, reply)
+
+
 def result_of(answer: Answer) -> Any:
     if isinstance(answer, Response):
-        return answer.status, answer.fields, answer.content_type, answer.body, answer.is_encodable
+        return whole_result(answer)
     if not isinstance(answer, StreamResponse):
         raise InvalidArgument("a connection cannot be upgraded through another node")
     head = (answer.status, answer.fields, answer.content_type, answer.size_bytes)
@@ -275,6 +252,43 @@ class _SentBody(BodyStream):
         return piece
 
 
+class _Forwarder(ForwarderBase):
+    """Does what the native base class leaves to Python, on the node that sends a request and on that of its shard."""
+
+    describe_caller = staticmethod(describe_caller)
+    caller_of = staticmethod(caller_of)
+
+    def choose_node(self, network: Network, shard_map: ShardMap, shard: Shard) -> str:
+        return Shards(network, shard_map.name).preferred_node(shard)
+
+    def send_watched(self, network: Network, shard: Shard, node: str, arguments: Sequence[Any]) -> asyncio.Future[Any]:
+        """Send the call to a strong shard through the network, which gives it up if the node is frozen."""
+        return asyncio.ensure_future(network.send(Instance.of(shard, node), CALL, arguments))
+
+    def stream_of(self, result: Streamed) -> StreamResponse:
+        status, fields, content_type, size_bytes = result.value
+        return StreamResponse(result.items, content_type, fields, status, size_bytes)
+
+    def refuse_path(self, method: str, path: str) -> NoReturn:
+        raise InvalidArgument(f"{method} {path[:200]} is not a request for a database")
+
+    def serve_large(self, opened: OpenDatabase, inner: ShardRequest, input: Items | None) -> Any:
+        if input is not None or (inner.route.reads_values and len(inner.body) > MIB):
+            return _serve_large(opened, inner, input)
+        return _serve_later(inner, run_here(opened, inner))
+
+    def follow(self, opened: OpenDatabase, inner: ShardRequest, reply: Reply) -> Any:
+        """Return an awaitable for the result of a request whose handler has not responded at once."""
+        if type(reply) is Deferred and inner.claim is None:
+            return Pending(reply.future, partial(_render, inner, reply), partial(_serve_later, inner, reply))
+        return _serve_later(inner, _count_until_end(opened, inner, reply))
+
+
+FORWARDER: Final = _Forwarder(CALL, ShardRequest, ANYBODY, id_bucket)
+# Rebuilds a response from what `result_of` has made on the other node.
+response_of: Callable[[Any], Response | StreamResponse] = FORWARDER.response_of
+
+
 def register(listener: RequestListener) -> None:
     """Let other nodes send requests to the shards of this listener's server."""
-    listener.server.sharding.calls.register(CALL, partial(serve, listener), Needs.ADMITTED, takes_input=True)
+    listener.server.sharding.calls.register(CALL, partial(FORWARDER.serve, listener), Needs.ADMITTED, takes_input=True)

@@ -25,7 +25,7 @@ from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavail
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, StreamResponse, as_async, close_chunks, settle
 from pynori.http.sharding import forwarding
-from pynori.http.sharding.forwarding import ShardRequest, shard_request
+from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
 
 _PREFERRED: Final = PREFERRED_FIELD.lower().encode()
@@ -78,11 +78,11 @@ class Orchestrator:
         instance = Instance.of(shard, self.shards.preferred_node(shard))
         try:
             if instance.node != self.shards.network.node_tag:
-                recover = partial(self._fail_over, shard, instance)
+                recover = partial(self.fail_over, shard, instance)
                 return Deferred(forwarding.send(inner, instance), forwarding.response_of, recover)
             reply = self._run_here(inner, instance)
         except Unavailable as error:
-            return self._fail_over(shard, instance, error)
+            return self.fail_over(shard, instance, error)
         if type(reply) is Deferred:
             reply.recover = partial(self._recover, shard, instance, reply.recover)
         return self._watched(shard, instance, reply) if isinstance(reply, CoroutineType) else reply
@@ -90,16 +90,16 @@ class Orchestrator:
     async def _recover(self, shard: Shard, instance: Instance, recover: Recover | None, error: BaseException) -> Answer:
         """Handle the error of a deferred response: as its handler would, and then by a failover."""
         if recover is None:
-            return await self._fail_over(shard, instance, error)
+            return await self.fail_over(shard, instance, error)
         return await self._watched(shard, instance, recover(error))
 
     async def _watched(self, shard: Shard, instance: Instance, reply: Coroutine[Any, Any, Answer]) -> Answer:
         try:
             return await reply
         except Unavailable as error:
-            return await self._fail_over(shard, instance, error)
+            return await self.fail_over(shard, instance, error)
 
-    async def _fail_over(self, shard: Shard, failed: Instance, error: BaseException) -> Answer:
+    async def fail_over(self, shard: Shard, failed: Instance, error: BaseException) -> Answer:
         """Go on after the first instance has failed, with the next one or with a newer map."""
         inner = shard_request(self.request)
 
@@ -188,6 +188,8 @@ class Rule:
     handler: ShardedHandler
     text: str
     is_gated: bool = True  # whether a request that names one shard is refused while that shard is not serving
+    # Returns an id if `handler` would only forward the request to its shard. The engine then does that instead.
+    forwarded_id: Callable[[Request], str | None] | None = None
 
     def orchestrate(self, request: Request) -> Reply | None:
         """Serve a request whose path names a sharded database.
@@ -202,6 +204,10 @@ class Rule:
                 if _PREFERRED in request.fields:
                     opened.shard.instance.admit_as_preferred()
             return None
+        if self.forwarded_id is not None:
+            sent = FORWARDER.forward(request, self.forwarded_id(request), _after_failed_forward)
+            if sent is not None:
+                return sent
         try:
             reply = self.begin(request, is_repeated=False)
         except ShardMoved:
@@ -217,6 +223,12 @@ class Rule:
         if request.query_text and SHARD_NUMBER in request.query:
             return orchestrator.to_named_instance()
         return self.handler(orchestrator)
+
+
+async def _after_failed_forward(
+    request: Request, shard_map: ShardMap, shard: Shard, node: str, error: BaseException
+) -> Answer:
+    return await Orchestrator(request, shard_map, is_repeated=False).fail_over(shard, Instance.of(shard, node), error)
 
 
 async def _again_after_move(request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:

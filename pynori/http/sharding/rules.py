@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 import msgspec
+from pynori_core.http import id_in_query
 
 from pynori.errors import InvalidArgument, NotSupportedInSharding, OutcomeNotKnown, PynoriError
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
@@ -36,7 +37,7 @@ def by_id(key: str) -> Rule:
     def handler(orchestrator: Orchestrator) -> Reply:
         return orchestrator.forward(orchestrator.map.shard_of(orchestrator.request.text(key)))
 
-    return Rule(handler, "by id")
+    return Rule(handler, "by id", forwarded_id=id_in_query if key == "id" else None)
 
 
 def each(merge: Callable[[Sequence[Any]], Any]) -> Rule:

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import id_bucket
+from pynori_core.http import id_in_batch, id_in_query
 
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.guards import NOT_ON_SHARDS
@@ -252,7 +253,7 @@ RULES: Rules = {
     "DELETE /attachments": by_id("id"),
     "PUT /attachments": by_id("id"),
     "DELETE /attachments/bulk": _TO_FIRST_DOCUMENT,
-    "POST /bulk_docs": own(batch, "any shard"),
+    "POST /bulk_docs": Rule(batch, "any shard", forwarded_id=id_in_batch),
     "POST /bulk_docs/edit": refused("takes no edits, because no writer sees all its documents"),
     "POST /bulk_docs/stage": refused("stages a batch only in a request to one of its shards"),
     "POST /bulk_docs/upsert": refused("takes no upserts, because no writer sees all its documents"),
@@ -266,7 +267,7 @@ RULES: Rules = {
     "GET /debug/identities": ANY_SHARD,
     "DELETE /docs": by_id("id"),
     "PATCH /docs": by_id("id"),
-    "PUT /docs": own(put, "by id"),
+    "PUT /docs": Rule(put, "by id", forwarded_id=id_in_query),
     "GET /hilo/next": _HILO,
     "PUT /hilo/return": _HILO,
     "POST /identity/next": ANY_SHARD,

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 
 import msgspec
+from pynori_core.net import PlainCalls
 
 from pynori import errors
 from pynori.errors import InternalError, LimitExceeded, PynoriError, engine_errors, error_of_code, from_engine
@@ -26,6 +27,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 CALL, RESULT, STREAM, ERROR, CANCEL, CLOSE = range(1, 7)  # kinds of frames
 NEXT_RESULT: Final = "next result"  # the calls that pull an item of another call's stream
 NEXT_INPUT: Final = "next input"
+PULLS: Final = frozenset((NEXT_RESULT, NEXT_INPUT))
 
 encode: Callable[[Any], bytes] = msgspec.msgpack.Encoder().encode
 decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder().decode
@@ -43,13 +45,24 @@ class Streamed(NamedTuple):
     items: Items
 
 
+class Pending(msgspec.Struct):
+    """An awaitable result that needs no task if its future succeeds."""
+
+    future: asyncio.Future[Any]
+    finish: Callable[[Any], Any]  # turns the future's result into that of the call, or into an awaitable for it
+    wait: Callable[[], Awaitable[Any]]  # awaits the future and does the same, but also handles its failure
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self.wait().__await__()
+
+
 class NoResponse(errors.Unavailable):
     """The connection ended after a call was sent, so the call may have been carried out."""
 
     code = "no_response"
 
 
-class Peer:
+class Peer(PlainCalls):
     """One end of a connection. Both ends can make calls and serve them. It belongs to one event loop.
 
     `serve` runs the calls of the other end. `on_lost` is called when the connection has ended or the other end is
@@ -60,30 +73,11 @@ class Peer:
 
     def __init__(self, serve: Serve, on_lost: Callable[[Peer], None]) -> None:
         self.loop = asyncio.get_running_loop()
-        self._serve = serve
+        super().__init__(serve, partial(_Call, loop=self.loop), encode, decode, PULLS, CHANNEL_FRAME_SIZE_BYTES_MAX)
         self._on_lost = on_lost
-        self._last_id = 0
-        self._last_begun_id = 0  # the id of the last call of the other end that has begun here
-        self._is_dismissed = False  # set by `dismiss`: new calls of the other end are ignored
-        self._lost = ""  # why the connection has ended
-        self._calls: dict[int, _Call] = {}  # of this end, while they wait for their results
-        self._inputs: dict[int, Items] = {}  # the input streams of those calls
         self._running: dict[int, asyncio.Future[Any]] = {}  # calls of the other end
         self._streams: dict[int, _Source] = {}  # the streams that those calls have returned
         self._tasks = Tasks()
-
-    def call(self, name: str, arguments: Sequence[Any], input: Items | None = None) -> asyncio.Future[Any]:
-        """Send a call. Its future raises the other end's error, or NoResponse. Cancelling it cancels the call."""
-        if self._lost:
-            raise NoResponse(self._lost)
-        self._last_id = id = self._last_id + 1
-        self._send(CALL, (id, name, arguments, input is not None))
-        self._calls[id] = call = _Call(loop=self.loop)
-        call.peer = self
-        call.id = id
-        if input is not None:
-            self._inputs[id] = input
-        return call
 
     def abandon(self, id: int) -> None:
         """Tell the other end that nobody waits for the result of a call, or for the rest of its stream."""
@@ -106,19 +100,16 @@ class Peer:
 
     # ---- the channel's callbacks
 
-    def receive(self, kind: int, payload: bytes) -> None:
-        try:
-            id, *content = decode(payload)
-            if kind == CALL:
-                self._begin(id, *content)
-            elif kind == CANCEL:
-                self._cancel(id)
-            elif kind == CLOSE:
-                self._note_close(id)
-            else:
-                self._end(kind, id, *content)
-        except TypeError as error:
-            raise ValueError(str(error)) from None
+    def _receive_other(self, kind: int, id: int, *content: Any) -> None:
+        """Handle a frame that is neither a call nor a plain result."""
+        if kind == CANCEL:
+            self._cancel(id)
+        elif kind == CLOSE:
+            self._note_close(id)
+        elif kind in (STREAM, ERROR):
+            self._end(kind, id, *content)
+        else:
+            raise ValueError("its kind is unknown")
 
     def lose(self, reason: str) -> None:
         if self._lost:
@@ -135,7 +126,7 @@ class Peer:
     # ---- calls of this end
 
     def _end(self, kind: int, id: int, value: Any) -> None:
-        """Complete a call of this end with the result, stream or error that has arrived."""
+        """Complete a call of this end with the stream or error that has arrived."""
         call = self._calls.pop(id, None)
         if call is None:
             return
@@ -143,10 +134,10 @@ class Peer:
             call.set_result(Streamed(value, _Pulled(self, NEXT_RESULT, id)))
             return
         self._inputs.pop(id, None)
-        if kind == ERROR:
-            call.set_exception(error_of_code(*value))
-        else:
-            call.set_result(value)
+        call.set_exception(error_of_code(*value))
+
+    def _refuse_lost(self) -> NoReturn:
+        raise NoResponse(self._lost)
 
     def _note_close(self, last_begun_id: int) -> None:
         """Handle the other end's `dismiss`. Calls that it has not begun fail, and can safely be sent elsewhere."""
@@ -155,36 +146,44 @@ class Peer:
         self._on_lost(self)
         self._tasks.start("the end of a channel", self._close_after([*self._calls.values()]))
 
-    async def _close_after(self, calls: list[_Call]) -> None:
+    async def _close_after(self, calls: list[asyncio.Future[Any]]) -> None:
         if calls:
             await asyncio.wait(calls)
         self.channel.close()
 
     # ---- calls of the other end
 
-    def _begin(self, id: int, name: str, arguments: list[Any], has_input: bool) -> None:
-        """Start a call of the other end. Respond at once if its result is not awaitable."""
-        if self._is_dismissed:
+    def _serve_pull(self, name: str, id: int) -> Awaitable[list[Any]]:
+        if name == NEXT_RESULT:
+            return self._streams[id].next()
+        if id not in self._inputs:
+            raise errors.OperationCanceled("the caller has abandoned its call")
+        return _next_of(self._inputs[id])
+
+    def _input_of(self, id: int) -> Items:
+        return _Pulled(self, NEXT_INPUT, id)
+
+    def _follow(self, id: int, result: Any) -> None:
+        """Respond with what the handler of a call has returned, after waiting for it if it is awaitable."""
+        if type(result) is tuple:
+            self._send(RESULT, (id, result))
+        elif type(result) is Pending:
+            self._running[id] = result.future
+            result.future.add_done_callback(partial(self._resume, id, result))
+        elif inspect.isawaitable(result):
+            self._running[id] = future = asyncio.ensure_future(result)
+            future.add_done_callback(partial(self._finish, id))
+        else:
+            self._respond(id, result)
+
+    def _resume(self, id: int, pending: Pending, future: asyncio.Future[Any]) -> None:
+        has_failed = future.cancelled() or future.exception() is not None
+        if self._running.pop(id, None) is None:
             return
-        self._last_begun_id = id
-        result: Any
         try:
-            if name == NEXT_RESULT:
-                result = self._streams[arguments[0]].next()
-            elif name == NEXT_INPUT and arguments[0] not in self._inputs:
-                raise errors.OperationCanceled("the caller has abandoned its call")
-            elif name == NEXT_INPUT:
-                result = _next_of(self._inputs[arguments[0]])
-            else:
-                result = self._serve(name, arguments, _Pulled(self, NEXT_INPUT, id) if has_input else None)
-            if type(result) is tuple or not inspect.isawaitable(result):
-                self._respond(id, result)
-                return
+            self._follow(id, pending.wait() if has_failed else pending.finish(future.result()))
         except Exception as error:
-            self._send(ERROR, (id, _described(error)))
-            return
-        self._running[id] = future = asyncio.ensure_future(result)
-        future.add_done_callback(partial(self._finish, id))
+            self._send_error(id, error)
 
     def _finish(self, id: int, future: asyncio.Future[Any]) -> None:
         is_wanted = self._running.pop(id, None) is not None
@@ -194,7 +193,7 @@ class Peer:
             self._respond(id, future.result())
         except Exception as error:
             if is_wanted:
-                self._send(ERROR, (id, _described(error)))
+                self._send_error(id, error)
         if not is_wanted:
             self._cancel(id)
 
@@ -211,12 +210,12 @@ class Peer:
         if (source := self._streams.pop(id, None)) is not None:
             self._tasks.start("the end of a stream", source.close())
 
-    def _send(self, kind: int, content: Sequence[Any]) -> None:
-        payload = encode(content)
-        if len(payload) > CHANNEL_FRAME_SIZE_BYTES_MAX:
-            limit = f"CHANNEL_FRAME_SIZE_BYTES_MAX ({CHANNEL_FRAME_SIZE_BYTES_MAX})"
-            raise LimitExceeded(f"a message between two nodes is larger than {limit}")
-        self.channel.send_soon(kind, payload)
+    def _send_error(self, id: int, error: Exception) -> None:
+        self._send(ERROR, (id, _described(error)))
+
+    def _refuse_large(self) -> NoReturn:
+        limit = f"CHANNEL_FRAME_SIZE_BYTES_MAX ({CHANNEL_FRAME_SIZE_BYTES_MAX})"
+        raise LimitExceeded(f"a message between two nodes is larger than {limit}")
 
 
 class _Call(asyncio.Future[Any]):

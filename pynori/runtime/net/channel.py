@@ -22,6 +22,7 @@ from typing import Any, cast
 import httptools
 import msgspec
 from pynori_core.base import CorruptError, compress, decompress
+from pynori_core.net import Frames
 
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
@@ -34,7 +35,6 @@ PATH = "/cluster/channel"
 KEEP_ALIVE = 0
 COMPRESSED = 1
 _HEAD = struct.Struct("<IBB")
-_HEAD_SIZE = _HEAD.size
 _JOINED_SIZE_MAX = 65536  # a larger payload is handed to the transport without a copy
 _COMPRESS_FROM = 1024  # bytes; less is not worth it
 
@@ -47,22 +47,18 @@ class ChannelClosed(Unavailable):
     code = "channel_closed"
 
 
-class Channel(asyncio.Protocol):
+class Channel(Frames, asyncio.Protocol):
     """One connection. `opened` is called once it can send, `receive` for each frame, and `lost` with why it ended."""
+
+    _frame_errors = (PynoriError, ValueError, msgspec.MsgspecError)  # of `receive`; they close the channel
 
     def __init__(
         self, receive: Receiver, lost: Callable[[str], None], opened: Callable[[], None] | None = None
     ) -> None:
-        self._receive = receive
+        super().__init__(receive, asyncio.get_running_loop(), limits.CHANNEL_FRAME_SIZE_BYTES_MAX)
         self._lost = lost
         self._opened = opened
-        self._loop = asyncio.get_running_loop()
-        self._transport: asyncio.Transport | None = None
-        self._data = bytearray()
-        self._unsent: list[bytes] = []  # the heads and payloads of `send_soon`
-        self._is_receiving = False  # while True, `data_received` will flush `_unsent` when it ends
         self._reason = ""
-        self._heard_at = self._sent_at = self._loop.time()
         self._drained: asyncio.Future[None] | None = None
         self._watch: asyncio.TimerHandle | None = None
         self.is_full = False  # the write buffer is full, because the peer reads too slowly
@@ -90,28 +86,6 @@ class Channel(asyncio.Protocol):
             transport.write(head + payload)
         else:
             transport.writelines((head, payload))
-
-    def send_soon(self, kind: int, payload: bytes) -> None:
-        """Send a frame with the others of this turn of the event loop, in one system call.
-
-        Frames of `send` may overtake it, so a channel uses only one of the two.
-        """
-        if len(payload) >= _JOINED_SIZE_MAX:
-            self._flush()
-            self.send_packed(kind, 0, payload)
-            return
-        if not self._unsent and not self._is_receiving:
-            self._loop.call_soon(self._flush)
-        self._unsent += (_HEAD.pack(len(payload) + 2, kind, 0), payload)
-
-    def _flush(self) -> None:
-        if not self._unsent:
-            return
-        data = b"".join(self._unsent)
-        self._unsent.clear()
-        if self._transport is not None and not self._transport.is_closing():
-            self._sent_at = self._loop.time()
-            self._transport.write(data)
 
     async def drain(self) -> None:
         """Wait until the peer takes more. Raises: ChannelClosed."""
@@ -156,38 +130,8 @@ class Channel(asyncio.Protocol):
         if self._opened is not None:
             self._opened()
 
-    def data_received(self, data: bytes) -> None:
-        self._heard_at = self._loop.time()
-        self._is_receiving = True
-        try:
-            self._take_frames(data)
-        finally:
-            self._is_receiving = False
-            self._flush()
-
-    def _take_frames(self, data: bytes) -> None:
-        """Append data to the buffer, and pass each complete frame to `receive`. A bad frame closes the channel."""
-        buffer = self._data
-        buffer += data
-        position = 0
-        end = len(buffer)
-        while end - position >= _HEAD_SIZE:
-            size, kind, flags = _HEAD.unpack_from(buffer, position)
-            if not 2 <= size <= limits.CHANNEL_FRAME_SIZE_BYTES_MAX + 2:
-                self.close(f"a frame of {size} bytes")
-                return
-            if end - position < 4 + size:
-                break
-            payload = bytes(buffer[position + _HEAD_SIZE : position + 4 + size])
-            position += 4 + size
-            if kind == KEEP_ALIVE:
-                continue
-            try:
-                self._receive(kind, _unpacked(payload) if flags & COMPRESSED else payload)
-            except (PynoriError, ValueError, msgspec.MsgspecError) as error:
-                self.close(f"a frame of kind {kind} that cannot be processed: {error}")
-                return
-        del buffer[:position]
+    def _unpack(self, payload: bytes) -> bytes:
+        return _unpacked(payload)
 
     def eof_received(self) -> bool:
         self._reason = self._reason or "closed by the other side"

@@ -8,7 +8,7 @@ protocol in `pynori/sharding/` documents the public methods.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -62,6 +62,7 @@ class ShardNetwork:
         self._serve = serve
         self._serve_peer = serve_peer
         self._peers: dict[str, Peer] = {}  # that this node has dialled, by tag
+        self.peers: Mapping[str, Peer] = self._peers  # the same, for native forwarding
         self._dialling: dict[str, asyncio.Task[Peer]] = {}
         self._tests: dict[str, asyncio.Task[None]] = {}  # by tag, the latest of `test_channel_soon`
         self._worked_at: dict[str, int] = {}  # by tag, the `connection_count` at which its channel last worked
