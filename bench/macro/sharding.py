@@ -265,6 +265,18 @@ def requests_to(database: pynori.Database) -> dict[str, Callable[[], object]]:
     }
 
 
+def spread_loads(servers: Servers, stack: contextlib.ExitStack, options: argparse.Namespace) -> Callable[[], float]:
+    """Return a measure of loads from an unsharded database on each node, which shards can at best equal."""
+    databases = []
+    for url, tag in zip(servers, "ABC", strict=True):
+        record = {"DatabaseName": f"only{tag}", "Topology": {"Members": [tag]}}
+        fetch("PUT", f"{url}/admin/databases?name=only{tag}", record)
+        fill(url, f"only{tag}")
+        databases.append(stack.enter_context(pynori.open(f"{url}/only{tag}", cache="none")))
+    ids = IDS[: DOCUMENT_COUNT // 3]
+    return partial(busiest_us, servers, lambda: random.choice(databases).get(random.choice(ids)), options.seconds)
+
+
 def compare_busiest(servers: Servers, options: argparse.Namespace) -> None:
     print("through pynori.open: the busiest of 3 nodes, a single server, ratio")
     with contextlib.ExitStack() as stack:
@@ -277,6 +289,7 @@ def compare_busiest(servers: Servers, options: argparse.Namespace) -> None:
             database = stack.enter_context(pynori.open(f"{url}/shop", cache="none", scan_first=False))
             for label, request in requests_to(database).items():
                 measures.setdefault(label, []).append(partial(busiest_us, nodes, request, options.seconds))
+        measures["load, from three unsharded databases"] = [spread_loads(servers, stack, options), measures["load"][1]]
         for label, pair in measures.items():
             print_ratios(label, pair, options.rounds)
 

@@ -558,6 +558,10 @@ class Backend(ABC):
     def new_ids(self, prefix: str, count: int) -> list[str]:
         """Return ids such as `products/1-A`, which nobody else will get. `prefix` includes its slash."""
 
+    def new_bulk_ids(self, prefix: str, count: int) -> list[str]:
+        """Return new ids for one of many large transactions. They ascend, but may skip numbers."""
+        return self.new_ids(prefix, count)
+
     @abstractmethod
     def collections(self) -> dict[str, int]: ...
 

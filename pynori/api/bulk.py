@@ -402,9 +402,12 @@ class BulkPut:
     def _new_ids(self, count: int) -> list[str]:
         """Generate ids that no row has as its own, since that row would replace the new document."""
         documents = self._documents
+        backend = documents.database.backend
+        is_long = len(self.ids) + count >= limits.PUT_MANY_DOCUMENTS or self._ahead is not None
+        generate = backend.new_bulk_ids if is_long else backend.new_ids
         ids: list[str] = []
         while len(ids) < count:
-            candidates = documents.database.backend.new_ids(documents.prefix, count - len(ids))
+            candidates = generate(documents.prefix, count - len(ids))
             if self._own_keys or self._spellings:
                 candidates = [id for id in candidates if not self._is_given(id)]
             ids += candidates

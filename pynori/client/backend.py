@@ -512,6 +512,11 @@ class ServerBackend(Backend):
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._ids.take(prefix, count)
 
+    def new_bulk_ids(self, prefix: str, count: int) -> list[str]:
+        shards = self.router.shards
+        generate = partial(self.new_ids, prefix)
+        return generate(count) if shards is None else shards.take_ids_of_one(generate, count)
+
     def put_parcel(self, parcel: bytes) -> None:
         self._change("POST", "/admin/items", parcel)
 

@@ -307,6 +307,10 @@ class Router:
     def is_sharded(self) -> bool:
         return self._shards is not None
 
+    @property
+    def shards(self) -> ShardTable | None:
+        return self._shards
+
     def shard_of(self, id: str) -> Shard | None:
         """Return the shard that holds a document, if the database is sharded."""
         shards = self._shards
