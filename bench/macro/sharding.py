@@ -27,9 +27,11 @@ from pathlib import Path
 from typing import Any
 
 from harness import PYNORI, fetch, free_port, processor_seconds, running, wait_for
+from pynori_core.documents import id_bucket
 from replay import Replay, http_request
 
 import pynori
+from pynori.documents.wire import PREFERRED_FIELD
 
 DOCUMENT_COUNT = 20_000
 BATCHED_DOCUMENT_COUNT = 200_000
@@ -277,6 +279,33 @@ def spread_loads(servers: Servers, stack: contextlib.ExitStack, options: argpars
     return partial(busiest_us, servers, lambda: random.choice(databases).get(random.choice(ids)), options.seconds)
 
 
+def key_query_request(name: str, id: str) -> bytes:
+    parameters = {"id": id, "__shardContext": {"DocumentIds": [id]}}
+    query = {"Query": "from Invoices where Customer = $id", "QueryParameters": parameters}
+    body = json.dumps(query | {"WaitForNonStaleResults": True}).encode()
+    return http_request("POST", f"/databases/{name.partition('$')[0]}/queries", {}, body)
+
+
+def saturated(
+    servers: Servers, request: Callable[[str, str], bytes], options: argparse.Namespace
+) -> Callable[[], float]:
+    """Return a measure of the busiest node under load, if each gets its share of the requests as from `pynori.open`."""
+    ids = [f"customers/{number}" for number in range(CUSTOMER_COUNT)] if request is key_query_request else IDS
+    if len(servers) == 1:
+        return replayed(servers, "shop", request, ids, options)
+
+    def direct_request(name: str, id: str) -> bytes:
+        return request(name, id).replace(b"\r\n", f"\r\n{PREFERRED_FIELD}: true\r\n".encode(), 1)
+
+    measures = []
+    for shard in fetch("GET", f"{next(iter(servers))}/topology?name=shop&shards=true")["Shards"]:
+        ((start, end),) = shard["Buckets"]
+        own_ids = [id for id in ids if start <= id_bucket(id) < end]
+        node = {shard["Url"]: servers[shard["Url"]]}
+        measures.append(replayed(node, shard["Name"], direct_request, own_ids, options))
+    return lambda: max(measure() for measure in measures) / len(measures)
+
+
 def compare_busiest(servers: Servers, options: argparse.Namespace) -> None:
     print("through pynori.open: the busiest of 3 nodes, a single server, ratio")
     with contextlib.ExitStack() as stack:
@@ -291,6 +320,10 @@ def compare_busiest(servers: Servers, options: argparse.Namespace) -> None:
                 measures.setdefault(label, []).append(partial(busiest_us, nodes, request, options.seconds))
         measures["load, from three unsharded databases"] = [spread_loads(servers, stack, options), measures["load"][1]]
         for label, pair in measures.items():
+            print_ratios(label, pair, options.rounds)
+        print(f"such requests on {CONNECTIONS} connections, to one node at a time")
+        for label, request in (("load", load_request), ("save", save_request), ("query by key", key_query_request)):
+            pair = [saturated(nodes, request, options) for nodes in (servers, single)]
             print_ratios(label, pair, options.rounds)
 
 
