@@ -424,7 +424,7 @@ class Database(Closing):
 
         The commit succeeds only if every document that the function read is unchanged, and its queries still have the
         same results. Otherwise the function runs again, so it must have no other side effects. Its exception is raised
-        only if its reads still hold too. A sharded database does not detect documents that newly match a query.
+        only if its reads still hold too.
 
         Raises:
             ConcurrencyError: Every attempt conflicted with another write.

@@ -1,7 +1,7 @@
 """Records the queries of one attempt of a transaction, for its commit to confirm (`queries/serializable.py`).
 
-The stamp of a response says whether the database can do that. A sharded one cannot, nor can version 0.3.0. There, a
-count or a sum has to guard the version of each document that it covers, and a new match goes unnoticed.
+The stamp of a response says whether the database can do that. Version 0.3.0 cannot, nor can shards beside it.
+There, a count or a sum has to guard the version of each document that it covers, and a new match goes unnoticed.
 """
 
 from __future__ import annotations

@@ -291,7 +291,7 @@ class Session:
     def _make_room_for_writes(self, outside_ids: set[str]) -> None:
         """If the commit would have too many commands, take the checks of documents out of its batch.
 
-        They become one guard if the database can check that. Only a batch is checked for a whole cluster or on shards,
+        They become one guard if the database can check that. Only a batch is checked for a whole cluster or by 0.3.0,
         so there the session's own reads stay in it, and only the `outside_ids` are taken out.
         """
         guards = self._query_guards

@@ -406,6 +406,8 @@ class ServerBackend(Backend):
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
         guards = transaction.guards
+        if guards is not None and "$" in self.name:
+            guards = msgspec.structs.replace(guards, is_of_one_shard=True)
         try:
             if not (commands or checks or guards):
                 return []
@@ -455,7 +457,7 @@ class ServerBackend(Backend):
         return str(reply.json()["Id"]) if reply.status == 200 else ""
 
     def end_precedence(self, id: str) -> None:
-        self._send("DELETE", "/bulk_docs/precedence", id=id)
+        self._send("DELETE", "/bulk_docs/precedence", id=id.partition(" ")[0])  # Shards append their stamps.
 
     def _with_numbered_id(self, command: Command) -> Command:
         """Complete an id that ends with a slash.

@@ -252,7 +252,8 @@ class Router:
         if reply.status < 300 and (call.tells_ticket or (ticket and is_strong_ticket(ticket))):
             (self.shard_of(call.document_id) or node).ticket = ticket
             with self._lock:
-                self.is_strong = self._shards is None and is_strong_ticket(node.ticket or "")
+                if ticket or self._shards is None:  # A sharded database as a whole may issue none.
+                    self.is_strong = is_strong_ticket(ticket)
         try:
             if "refresh-topology" in head or reply.status == 410:
                 self._refresh(node)
@@ -278,7 +279,7 @@ class Router:
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
-            self.is_strong = topology.is_strong
+            self.is_strong = topology.is_strong or topology.has_strong_shards
             self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None

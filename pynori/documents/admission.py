@@ -22,7 +22,6 @@ from pynori_core.writer import Dispatcher, DocumentWriter, Gate, first_patched_i
 
 from pynori.documents.edits import EditDeclined
 from pynori.documents.fence import Holding, WriteFence
-from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
@@ -303,14 +302,10 @@ class WriteAdmission:
 
     # ---- batches that guard queries
 
-    @property
-    def takes_guards(self) -> bool:
-        """Whether this instance's writer sees all documents. That ends when a conversion to shards begins."""
-        return self._database.neighbours is None
-
     def check_takes_guards(self) -> None:
-        if not self.takes_guards:
-            raise NotSupportedInSharding(f"a sharded database {NOT_ON_SHARDS}")
+        """Refuse a commit that relies on this instance's writer seeing all documents, if it no longer does."""
+        if self._database.neighbours is not None:
+            raise NotSupportedInSharding("a conversion to shards has begun during the commit of the transaction")
 
     async def submit_guarded(self, batch: Batch) -> list[CommandResult]:
         """Write the commit of a transaction that has precedence. It is never passed on to shards."""

@@ -12,12 +12,11 @@ from typing import Annotated, Final, Protocol
 import msgspec
 
 GUARDS_COMMAND: Final = "Guards"  # the `Type` of the first command of a batch that has `Guards`
-# This stands between the instance and the etag in a stamp, only if the database can guard the query. Shards cannot.
+# This stands between the instance and the etag in a stamp, only if the database can guard the query.
 GUARDABLE: Final = "@"
 NOTHING_EXPIRES: Final = "!"  # ends a stamp if expiration is disabled, which saves the client from asking
 ANY_CHANGE: Final = ""  # in place of a digest: every change of the query's collection counts as another result
 SCRIPT_FAILS: Final = "script fails"  # in place of a digest: a script of the query has raised an error
-NOT_ON_SHARDS: Final = "neither guards the queries of a transaction nor gives it precedence"  # "a sharded database ..."
 Milliseconds = Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -37,6 +36,7 @@ class Guards(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
     ids: list[str] = []  # the documents that were read, if they are too many to be checked in the batch
     versions: str = ""  # from `versions_digest`, for the change vectors of `ids`
     precedence: str = ""  # the id of the transaction's precedence, which the commit ends
+    is_of_one_shard: bool = False  # The queries were sent to a single shard by its name, as the commit is.
 
 
 class PrecedenceRequest(msgspec.Struct, frozen=True, rename="pascal"):
@@ -59,6 +59,16 @@ class QueryResult(Protocol):
     def includes(self) -> Mapping[str, msgspec.Raw]: ...
     @property
     def total_results(self) -> int: ...
+
+
+def etags_in(stamps: str) -> dict[str, int]:
+    """Return the etags in some stamps, which have spaces between them, by the ids of their instances."""
+    etags = {}
+    for stamp in stamps.split():
+        instance_id, _, digits = stamp.removesuffix(NOTHING_EXPIRES).partition(GUARDABLE)
+        if digits.isdecimal() and len(digits) <= len(str(2**64)):
+            etags[instance_id] = int(digits)
+    return etags
 
 
 def result_digest(result: QueryResult) -> str:

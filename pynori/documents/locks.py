@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum, auto
 
 from pynori_core.documents import Batch, batch_keys, key_of
+from pynori_core.writer import changed_keys
 
 from pynori import limits
 from pynori.errors import DatabaseClosed, DocumentLocked, PynoriError, ShardUnavailable
+
+# The keys of the documents that a batch changes, as `changed_keys` gives them. None stands for any document.
+ChangedKeys = Mapping[bytes, Collection[bytes]] | None
 
 
 class Holder(Enum):
@@ -30,7 +34,18 @@ class Holder(Enum):
 class Lock:
     """The set of documents that a batch touches: some by their keys, and all that have certain prefixes."""
 
-    __slots__ = ("holder", "is_abandoned", "keys", "owner", "prefixes", "released", "taken_at", "timestamp_min")
+    __slots__ = (
+        "changes",
+        "holder",
+        "is_abandoned",
+        "keys",
+        "name",
+        "owner",
+        "prefixes",
+        "released",
+        "taken_at",
+        "timestamp_min",
+    )
 
     def __init__(
         self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = (), holder: Holder = Holder.SHARDED_BATCH
@@ -44,6 +59,13 @@ class Lock:
         self.timestamp_min = 0  # the ticks at which it was taken; its batch gets no earlier timestamp
         self.released = asyncio.Event()
         self.is_abandoned = False  # its holder has closed, and will not release it
+        self.name = b""  # of its transaction
+        self.changes: ChangedKeys = None
+
+    def announce(self, name: bytes, batch: Batch) -> None:
+        """Say what the holder is going to change, for the transactions whose queries that would outdate."""
+        self.name = name
+        self.changes = changed_keys(batch)
 
     @classmethod
     def of_keys(cls, keys: Iterable[bytes], holder: Holder) -> Lock:
@@ -82,11 +104,12 @@ class Lock:
 class Locks:
     """The locks that are held. Belongs to one event loop."""
 
-    __slots__ = ("_by_key", "_next_timestamp", "_waiting", "_with_prefixes")
+    __slots__ = ("_by_key", "_next_timestamp", "_waiting", "_with_prefixes", "of_batches")
 
     def __init__(self, next_timestamp: Callable[[], int]) -> None:
         """next_timestamp: returns the ticks that a write to this instance would get now."""
         self._next_timestamp = next_timestamp
+        self.of_batches: dict[Lock, None] = {}  # all but those of patches, even if they have no keys
         self._by_key: dict[bytes, Lock] = {}
         self._with_prefixes: list[Lock] = []
         # Waiters in order of arrival. Each event is set when its wait ends.
@@ -142,7 +165,7 @@ class Locks:
 
     async def _wait_for_blockers(self, wanted: Lock, deadline: float, is_accepted: bool) -> None:
         while (blocker := self.blocker_of(wanted, is_accepted)) is not None:
-            await self._wait_for(blocker, deadline)
+            await self.wait_for(blocker, deadline)
 
     async def wait_for_earlier(self, timestamp: int, id: str | None, deadline: float) -> None:
         """Return when the batches have ended that lock a document now, and may be dated no later than `timestamp`.
@@ -152,9 +175,9 @@ class Locks:
         key = None if id is None else key_of(id)
         for lock in {*self._by_key.values(), *self._with_prefixes}:
             if lock.timestamp_min <= timestamp and (key is None or lock.has(key)):
-                await self._wait_for(lock, deadline)
+                await self.wait_for(lock, deadline)
 
-    async def _wait_for(self, lock: Lock, deadline: float) -> None:
+    async def wait_for(self, lock: Lock, deadline: float) -> None:
         """Wait until a lock is released. Raise its error once it has been held for too long, or at the deadline.
 
         A lock that is already overdue fails at once, because patches that each waited for it would hold each other up.
@@ -173,7 +196,7 @@ class Locks:
 
     def abandon(self, holder: Holder) -> None:
         """Have all who wait for the locks of a holder raise DatabaseClosed, because it is closing."""
-        for lock in (*self._by_key.values(), *self._with_prefixes):
+        for lock in (*self._by_key.values(), *self._with_prefixes, *self.of_batches):
             if lock.holder is holder:
                 lock.is_abandoned = True
                 lock.released.set()
@@ -183,10 +206,13 @@ class Locks:
         lock.taken_at = asyncio.get_running_loop().time()
         lock.timestamp_min = self._next_timestamp()
         self._by_key.update(dict.fromkeys(lock.keys, lock))
+        if lock.holder is not Holder.PATCH:
+            self.of_batches[lock] = None
         if lock.prefixes:
             self._with_prefixes.append(lock)
 
     def release(self, lock: Lock) -> None:
+        self.of_batches.pop(lock, None)
         for key in lock.keys:
             if self._by_key.get(key) is lock:
                 del self._by_key[key]

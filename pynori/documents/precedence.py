@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from pynori_core.documents import Batch, StoredDocument, key_of
+from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_of
 from pynori_core.writer import changed_keys
 
 from pynori import limits
@@ -222,6 +222,14 @@ class PrecedenceQueue(Locked):
         with self._lock:
             entry.expires_ms = self._clock.monotonic_ms() + entry.duration_ms
         _complete(entry.has_waited)
+
+
+def last_change(snapshot: DocumentSnapshot, collection_key: bytes) -> int:
+    """Return the etag of the last change of a collection, or of any for WHOLE_DATABASE."""
+    if collection_key == WHOLE_DATABASE:
+        return max((etag for name, _, _, etag in snapshot.collections() if name.encode() != HILO), default=0)
+    counts = snapshot.collection_counts(collection_key)
+    return 0 if counts is None else counts[2]
 
 
 def _within_limit(time_ms: float | None) -> float:

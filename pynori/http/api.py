@@ -103,7 +103,7 @@ The Studio does this for every change.
 
 `pynori.open` commits a [transaction](python.md#transactions) as a batch whose first command is of the type `Guards`.
 That command has no entry in the response. It lists the transaction's queries with digests of their results, and the
-batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix, and a sharded database refuses it.
+batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix.
 `pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
 
 In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms instead of 500 for the attempt of a

@@ -19,23 +19,22 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 import msgspec
-from pynori_core.documents import Batch, DocumentSnapshot, key_of
+from pynori_core.documents import Batch, key_of
 from pynori_core.writer import with_guards
 
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.guards import (
     ANY_CHANGE,
-    GUARDABLE,
-    NOTHING_EXPIRES,
     SCRIPT_FAILS,
     Guards,
     PrecedenceRequest,
     QueryGuard,
+    etags_in,
     result_digest,
     versions_digest,
 )
-from pynori.documents.precedence import EVERYTHING, HILO, WHOLE_DATABASE, Entry, Footprint
+from pynori.documents.precedence import EVERYTHING, WHOLE_DATABASE, Entry, Footprint, PrecedenceQueue, last_change
 from pynori.documents.scan_plans import REPORT_FUNCTION
 from pynori.errors import (
     ConcurrencyError,
@@ -133,17 +132,15 @@ class Committer(ABC):
             self._queue.leave(entry)
 
     def _reads_of(self, guards: Guards) -> list[_Read]:
-        reads = [_Read(guard, _collection_read_by(guard.query), self._etag_in(guard.stamp)) for guard in guards.queries]
+        reads = [_Read(guard, collection_read_by(guard.query), self._etag_in(guard.stamp)) for guard in guards.queries]
         if guards.ids:
             reads.append(_Read(None, WHOLE_DATABASE, _UNKNOWN_ETAG))
         return reads
 
     def _etag_in(self, stamp: str) -> int:
         """Return the etag of a stamp, if this instance has issued it."""
-        instance, _, digits = stamp.removesuffix(NOTHING_EXPIRES).partition(GUARDABLE)
-        if instance != self._database.id or not digits.isdecimal() or len(digits) > len(str(2**64)):
-            return _UNKNOWN_ETAG
-        return int(digits) if int(digits) <= self._database.last_etag else _UNKNOWN_ETAG
+        etag = etags_in(stamp).get(self._database.id, _UNKNOWN_ETAG)
+        return etag if etag <= self._database.last_etag else _UNKNOWN_ETAG
 
     async def _find_snapshot(self, guards: Guards, reads: list[_Read]) -> int:
         """Return an etag since which every read holds, for as long as its collection does not change.
@@ -165,24 +162,18 @@ class Committer(ABC):
     def _last_changes(self, collection_keys: set[bytes]) -> tuple[int, dict[bytes, int]]:
         """Return the last etag of the database, and that of the last change of each collection."""
         with closing(self._database.snapshot()) as snapshot:
-            return snapshot.counts()[2], {key: _last_change(snapshot, key) for key in collection_keys}
+            return snapshot.counts()[2], {key: last_change(snapshot, key) for key in collection_keys}
 
     async def _confirm_query(self, guard: QueryGuard) -> int:
         """Run a query again. Return the etag at which it has had the guarded result, or raise ConcurrencyError."""
-        if guard.digest == ANY_CHANGE:
-            raise ConcurrencyError("documents have changed since the transaction scanned them")
         last_etag = self._database.last_etag
-        try:
-            response, last_etag = await self._run_query(guard.query.encode())
-        except DatabaseClosed:
-            raise
-        except PynoriError as error:  # The next attempt meets the error itself, where it can handle it.
-            if isinstance(error, JavaScriptError) and guard.digest == SCRIPT_FAILS:
-                return last_etag
-            raise ConcurrencyError(f"a query of the transaction fails now: {error}") from error
-        if not await self._compute(len(response), partial(_has_result, guard, response)):
-            text = request_in(guard.query.encode()).text
-            raise ConcurrencyError(f"the result of a query has changed since the transaction read it: {text:.200}")
+
+        async def run(body: bytes) -> bytes:
+            nonlocal last_etag
+            response, last_etag = await self._run_query(body)
+            return response
+
+        await confirm_query(guard, run, self._compute)
         return last_etag
 
     @with_our_errors
@@ -198,7 +189,7 @@ class Committer(ABC):
         """Make the writes wait that would outdate the reads of a transaction's next attempt, and return an id."""
         id_count = len(request.read_ids) + len(request.writes)
         size_bytes = sum(map(len, request.queries)) + id_count * limits.ID_SIZE_BYTES_MAX
-        reads, writes = await self._compute(size_bytes, partial(self._footprints_of, request))
+        reads, writes = await self._compute(size_bytes, partial(footprints_of, self._queue, request))
         entry = self._queue.enter(reads, writes, request.duration_ms, new_moment_id())
         try:
             await self._wait(entry, request.wait_ms)
@@ -208,15 +199,38 @@ class Committer(ABC):
             raise
         return entry.id
 
-    @with_our_errors
-    def _footprints_of(self, request: PrecedenceRequest) -> tuple[Footprint, Footprint]:
-        if request.reads_everything:
-            return EVERYTHING, EVERYTHING
-        reads = Footprint(set(map(_collection_read_by, request.queries)), set(map(_key_of, request.read_ids)))
-        written_keys: dict[bytes, set[bytes]] = {}
-        for id, collection in request.writes.items():
-            written_keys.setdefault(_key_of(collection), set()).add(_key_of(id))
-        return reads, self._queue.writes_of(written_keys)
+
+async def confirm_query(
+    guard: QueryGuard,
+    run: Callable[[bytes], Awaitable[bytes]],
+    compute: Callable[[int, Callable[[], bool]], Awaitable[bool]],
+) -> None:
+    """Run a query again, and raise ConcurrencyError unless it has the guarded result."""
+    if guard.digest == ANY_CHANGE:
+        raise ConcurrencyError("documents have changed since the transaction scanned them")
+    try:
+        response = await run(guard.query.encode())
+    except DatabaseClosed:
+        raise
+    except PynoriError as error:  # The next attempt meets the error itself, where it can handle it.
+        if isinstance(error, JavaScriptError) and guard.digest == SCRIPT_FAILS:
+            return
+        raise ConcurrencyError(f"a query of the transaction fails now: {error}") from error
+    if not await compute(len(response), partial(_has_result, guard, response)):
+        text = request_in(guard.query.encode()).text
+        raise ConcurrencyError(f"the result of a query has changed since the transaction read it: {text:.200}")
+
+
+@with_our_errors
+def footprints_of(queue: PrecedenceQueue, request: PrecedenceRequest) -> tuple[Footprint, Footprint]:
+    """Return what an attempt is expected to read, and to write."""
+    if request.reads_everything:
+        return EVERYTHING, EVERYTHING
+    reads = Footprint(set(map(collection_read_by, request.queries)), set(map(_key_of, request.read_ids)))
+    written_keys: dict[bytes, set[bytes]] = {}
+    for id, collection in request.writes.items():
+        written_keys.setdefault(_key_of(collection), set()).add(_key_of(id))
+    return reads, queue.writes_of(written_keys)
 
 
 @with_our_errors
@@ -244,7 +258,7 @@ def _key_of(name: str) -> bytes:
     return key_of(name) if 0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX else b""
 
 
-def _collection_read_by(body: str) -> bytes:
+def collection_read_by(body: str) -> bytes:
     """Return the key of the only collection on which a query's result depends, or else WHOLE_DATABASE."""
     query = parse(request_in(body.encode()).text)
     has_script = query.declarations or (query.select is not None and query.select.script is not None)
@@ -252,13 +266,6 @@ def _collection_read_by(body: str) -> bytes:
     if query.source.kind is not SourceKind.COLLECTION or query.loads or query.includes or has_script or has_other_calls:
         return WHOLE_DATABASE
     return _key_of(query.source.name)
-
-
-def _last_change(snapshot: DocumentSnapshot, collection_key: bytes) -> int:
-    if collection_key == WHOLE_DATABASE:
-        return max((etag for name, _, _, etag in snapshot.collections() if name.encode() != HILO), default=0)
-    counts = snapshot.collection_counts(collection_key)
-    return 0 if counts is None else counts[2]
 
 
 def _has_result(guard: QueryGuard, text: bytes) -> bool:

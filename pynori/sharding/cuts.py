@@ -1,4 +1,4 @@
-"""Takes a consistent snapshot of a sharded database, for exports and backups.
+"""Takes a consistent snapshot of a sharded database, for exports, backups and large loads.
 
 A *cut* is one snapshot of each shard. Together, the snapshots have either all of a batch over several shards, or none
 of it. It is taken in three steps:
@@ -45,6 +45,7 @@ class Cut:
         `choose_index` is called when all of them have stopped applying cluster-wide transactions. It returns a raft
         index that none of them has passed.
         """
+        self.instances: dict[int, Instance] = {}  # that have taken the snapshots, by the numbers of their shards
         self._shards = shards
         self._members = members
         self._choose_index = choose_index
@@ -79,7 +80,8 @@ class Cut:
                 raise ShardMoved(f"{shard.title} has failed while the shards agreed on their snapshots")
             return self._shards.network.send(instance, name, arguments, self._orders(position))
 
-        _, streamed = await self._shards.reach(shard, send, writes=False)
+        instance, streamed = await self._shards.reach(shard, send, writes=False)
+        self.instances[shard.number] = instance
         return streamed
 
     async def _orders(self, position: int) -> AsyncIterator[int]:

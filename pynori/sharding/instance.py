@@ -14,17 +14,17 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, closing, suppress
 from functools import partial
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 import msgspec
-from pynori_core.documents import Applied, Batch, CommandResult, id_bucket, stays_within
+from pynori_core.documents import Applied, Batch, CommandResult, DocumentSnapshot, id_bucket, stays_within
 
 from pynori import limits
-from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
+from pynori.cluster.model.sharding import Buckets, Shard, ShardMap, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.locks import Lock
@@ -43,6 +43,7 @@ from pynori.sharding.cuts import Pause
 from pynori.sharding.imports import Imports
 from pynori.sharding.parts import Part, Split, has_many_new_ids, records_of
 from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.surveys import Confirm, PendingBatch
 
 Result = TypeVar("Result")
 
@@ -67,6 +68,7 @@ class ShardInstance(ABC):
     def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         self.shards = shards
         self.shard = shard
+        self.has_old_nodes = False  # set by the server
         self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
         self._database = database
         self._rand = rand
@@ -91,6 +93,8 @@ class ShardInstance(ABC):
         """Adopt the shard's present state. `since` is the raft index of that state."""
         self.shard = shard
         self._copy_guard.follow(shard)
+        if shard.state in (State.FENCED, State.RETIRED):  # No write may wait beyond the switch.
+            self._database.precedence.end_transactions()
         if shard.state is State.RETIRED:
             self._buckets = None
 
@@ -186,6 +190,28 @@ class ShardInstance(ABC):
             await self._database.admission.validate(batch)
         return await self._retrying(partial(self._route, batch, is_accepted))
 
+    def submit_confirmed(self, batch: Batch, confirm: Confirm | None) -> asyncio.Future[list[CommandResult]]:
+        """Write the commit of a transaction, if `confirm` returns while its documents are locked."""
+        if confirm is None:
+            return self.submit(batch, is_accepted=False, skips_validation=False)
+        return self._run_uninterrupted(self._write_confirmed(batch, confirm))
+
+    async def _write_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
+        if stays_within(batch, None):  # It has no document to lock.
+            await confirm(b"")
+            return await self._write(batch, False, skips_validation=True) if len(batch) else []
+        await self._database.admission.validate(batch)
+        return await self._retrying(partial(self._route_confirmed, batch, confirm))
+
+    @abstractmethod
+    async def _route_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
+        """Write a batch by a two-phase commit of this instance, even if it has only one part."""
+
+    async def finish_writes(self, wait_s: float) -> None:
+        """Wait a while for the writes that this instance has taken so far."""
+        if self._work:
+            await asyncio.wait(self._work, timeout=wait_s)
+
     async def _retrying(self, write: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a write while shards move. Raises ShardMoved if its whole request has to start again elsewhere."""
         try:
@@ -240,6 +266,14 @@ class ShardInstance(ABC):
             raise DatabaseNotRelevant(f"Database '{self._own.name}' is being removed from node {self._own.node}")
 
     # ---- reads
+
+    @abstractmethod
+    def pending_batches(self) -> list[PendingBatch]:
+        """Return the batches that have locks in this shard now."""
+
+    @abstractmethod
+    async def wait_for_batches(self, ids: Iterable[str]) -> None:
+        """Return when the batches over several shards have ended that now lock one of some documents."""
 
     @property
     def holds(self) -> Holds:
@@ -302,16 +336,8 @@ class ShardInstance(ABC):
 
     @with_our_errors
     def _read(self, ids: list[str], has_json: bool) -> list[Fetched]:
-        """Read the documents in order, and stop early once they exceed FETCH_SIZE_BYTES."""
-        documents: list[Fetched] = []
-        size_bytes = 0
         with closing(self._database.snapshot()) as snapshot:
-            for id in ids:
-                documents.append(document := read_for_neighbour(snapshot, id, has_json))
-                size_bytes += getattr(document, "size_bytes", 0)
-                if size_bytes > FETCH_SIZE_BYTES:
-                    break
-        return documents
+            return read_documents(snapshot, ids, has_json)
 
     def serve_departures(self, buckets: Buckets, adopted: dict[str, int]) -> Streamed:
         return departures.serve(self._database, buckets, adopted)
@@ -332,7 +358,30 @@ class ShardInstance(ABC):
         return has_conflicts or has_prefix(self._database, prefix, matches, start)
 
 
-async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = True) -> AsyncGenerator[Fetched, None]:
+def read_documents(snapshot: DocumentSnapshot, ids: list[str], has_json: bool) -> list[Fetched]:
+    """Read the documents in order, and stop early once they exceed FETCH_SIZE_BYTES."""
+    documents: list[Fetched] = []
+    size_bytes = 0
+    for id in ids:
+        documents.append(document := read_for_neighbour(snapshot, id, has_json))
+        size_bytes += getattr(document, "size_bytes", 0)
+        if size_bytes > FETCH_SIZE_BYTES:
+            break
+    return documents
+
+
+class DocumentSource(Protocol):
+    """A way to fetch documents that is bound to one map, and raises ShardMoved when that is outdated."""
+
+    map: ShardMap
+
+    def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
+        """Return the result of `read_documents` in a shard, as it arrives."""
+
+
+async def fetched_in_order(
+    shards: Shards, ids: Sequence[str], has_json: bool = True, source: DocumentSource | None = None
+) -> AsyncGenerator[Fetched, None]:
     """Yield the document of each id from the shard that holds it. Raises ShardUnavailable.
 
     All shards are asked at once, for a bounded number of ids. If the documents are large, a shard returns only the
@@ -343,19 +392,25 @@ async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = 
         documents: dict[int, Fetched] = {}  # by position in `wanted`
         for position in range(len(wanted)):
             if position not in documents:
-                await shards.retrying(partial(_fetch_from, shards, wanted, position, documents, has_json))
+                fetch = partial(_fetch_from, shards, wanted, position, documents, has_json, source)
+                await (shards.retrying(fetch) if source is None else fetch())
             yield documents.pop(position)
 
 
 async def _fetch_from(
-    shards: Shards, ids: Sequence[str], first: int, documents: dict[int, Fetched], has_json: bool
+    shards: Shards,
+    ids: Sequence[str],
+    first: int,
+    documents: dict[int, Fetched],
+    has_json: bool,
+    source: DocumentSource | None,
 ) -> None:
     """Fetch documents for `ids[first:]`, and add them to `documents` under their positions.
 
     The shard of `ids[first]` is always asked. Another shard is asked only if `documents` has none of its results left,
     which bounds the memory.
     """
-    shard_map = shards.map
+    shard_map = shards.map if source is None else source.map
     owners = {position: shard_map.shard_of(ids[position]) for position in range(first, len(ids))}
     shards_with_results = {owners[position].number for position in documents} - {owners[first].number}
     by_shard: dict[int, list[int]] = {}
@@ -364,7 +419,12 @@ async def _fetch_from(
             by_shard.setdefault(owner.number, []).append(position)
 
     async def fetch(positions: list[int]) -> None:
-        result = await shards.call(owners[positions[0]], "fetch", [ids[position] for position in positions], has_json)
+        owner = owners[positions[0]]
+        own_ids = [ids[position] for position in positions]
+        if source is None:
+            result = await shards.call(owner, "fetch", own_ids, has_json)
+        else:
+            result = await source.fetch(owner, own_ids)
         documents.update(zip(positions, msgspec.convert(result, list[Fetched]), strict=False))
 
     await together(map(fetch, by_shard.values()))

@@ -24,6 +24,7 @@ from pynori_core.documents import (
     positions_by_shard,
     select_commands,
 )
+from pynori_core.writer import copy_batch
 
 from pynori import limits
 from pynori.cluster.model.sharding import BUCKET_COUNT, Shard, ShardMap
@@ -149,6 +150,9 @@ def records_of(results: Sequence[CommandResult]) -> list[bytes]:
 def split_batch(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
     """Return the batch of this instance's commands, and the parts of the other shards by their numbers."""
     parts = {number: Part.of(batch, positions) for number, (_, positions) in split.foreign.items()}
+    if not parts:  # A receipt would keep the results of the coordinator's notes too. That of a part keeps none.
+        batch = copy_batch(batch)
+        batch.check("left out", "")
     return select_commands(batch, split.own), parts
 
 

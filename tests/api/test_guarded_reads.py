@@ -75,7 +75,7 @@ def test_summaries_past_the_session_are_guarded_as_queries(memory: pynori.Databa
     assert count_runs(memory, summaries) == run_count
 
 
-def test_reads_past_the_session_have_a_limit_on_shards(
+def test_reads_past_the_session_have_a_limit_without_guards_of_queries(
     memory: pynori.Database, run_count: int, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(limits, "TRANSACTION_OUTSIDE_READS_MAX", 2)

@@ -43,7 +43,7 @@ MUTANTS = {
         "test_a_participant_keeps_its_part_while_the_coordinator_is_slow_to_decide",
     ),
     "the proposals for the timestamp are ignored": coordinator(
-        "max(self._database.next_timestamp(), *attempt.proposals)",
+        "max([self._database.next_timestamp(), *attempt.proposals])",
         "self._database.next_timestamp()",
         "test_a_batch_is_not_dated_before_an_earlier_write_to_a_shard_whose_clock_is_ahead",
     ),

@@ -1,4 +1,4 @@
-"""A transaction goes on with the guards of documents when a conversion to shards begins."""
+"""A transaction stays serializable when a conversion to shards begins."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -9,16 +9,11 @@ import pynori
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.locks import Holder, Lock
 from pynori.errors import NotSupportedInSharding
-from tests.sharding.databases import Refused
 from tests.waiting import wait_until
 
 
-def refuses_precedence(database):
-    try:
-        database.ask("POST", "/bulk_docs/precedence", {"DurationMs": 0, "WaitMs": 0})
-    except Refused:
-        return True
-    return False
+def gives_precedence_in_shards(database):
+    return " " in database.ask("POST", "/bulk_docs/precedence", {"DurationMs": 0, "WaitMs": 0})["Id"]
 
 
 def test_a_transaction_that_counts_survives_the_start_of_a_conversion(own_cluster):
@@ -30,13 +25,14 @@ def test_a_transaction_that_counts_survives_the_start_of_a_conversion(own_cluste
         counts.append(session.lazy_count("Things").value)
         if len(counts) == 1:
             plain.server.ask("POST", "/admin/resharding/divide", name=plain.name, shards=2, bytesPerSecond=1)
-            wait_until(lambda: refuses_precedence(plain))
+            wait_until(lambda: gives_precedence_in_shards(plain))
+            plain.store({"things/400": {}})
         elif len(counts) == 2:
             other.submit(db.delete, "things/0").result()
 
     with pynori.open(f"{own_cluster.nodes[0].url}/{plain.name}") as db, ThreadPoolExecutor(1) as other:
         db.transaction(count_things)
-    assert counts == [400, 400, 399]
+    assert counts == [400, 401, 400]
 
 
 def test_a_commit_that_waits_while_a_conversion_begins_is_refused():

@@ -47,6 +47,7 @@ class Feature:
     CHECKED_TRANSACTIONS: Final = 5
     COLLECTION_MOVES: Final = 5  # A put may move a document to another collection.
     KEPT_FILES: Final = 5  # The state notes where a deletion has kept the files of an unsharded database.
+    SHARD_ISOLATION: Final = 5  # A shard confirms the queries of transactions, and the documents of loads.
     SHARD_MOMENTS: Final = 5  # A shard holds a snapshot for several queries.
     SHARD_SCANS: Final = 5  # A shard lists a collection from its oldest change on.
     STRONG_DATABASES: Final = 5

@@ -40,6 +40,7 @@ from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance, together
+from pynori.sharding.surveys import Confirm
 
 HOLD_CALL: Final = "hold"
 END_HOLD_CALL: Final = "end hold"
@@ -86,13 +87,15 @@ class Agreement:
         self._hold_id = ""
         self._holders: list[Instance | None] = []  # None is this instance of an unsharded database
 
-    async def commit_checked(self, ids: Sequence[str], make_trial: MakeTrial, propose: Propose) -> int:
+    async def commit_checked(
+        self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None, propose: Propose
+    ) -> int:
         """Commit a transaction that the writer of each instance accepts, and return its raft index.
 
         `ids` has the id of each command. The caller applies the transaction, and then calls `end_holds`.
         """
         for _ in range(limits.UPDATE_TRIES_MAX):
-            bases = await self.hold(ids, make_trial)
+            bases = await self.hold(ids, make_trial, confirm)
             try:
                 return await propose(bases)
             except OutcomeNotKnown:
@@ -103,7 +106,7 @@ class Agreement:
                     raise
         raise _outdated_too_often()
 
-    async def hold(self, ids: Sequence[str], make_trial: MakeTrial) -> list[Basis]:
+    async def hold(self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None) -> list[Basis]:
         """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
         self._hold_id = self._server.rand.random_bytes(16).hex()
         bases = []
@@ -113,6 +116,8 @@ class Agreement:
                 holder, check = await self._hold_share(share.shard, trial)
                 self._holders.append(holder)
                 bases.append(self._basis(holder, check, [ids[position] for position in share.positions]))
+            if confirm is not None:
+                await confirm(self._hold_id.encode())
         except PynoriError:
             await self.end_holds(0)
             raise

@@ -21,7 +21,7 @@ from pynori_core.documents import DocumentSnapshot, SnapshotScan
 from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
-from pynori.http.core.response import Response, StreamResponse
+from pynori.http.core.response import Answer, Response, StreamResponse
 from pynori.http.core.response import as_async as as_async
 from pynori.http.core.response import close_chunks as close_chunks
 from pynori.limits import GIL_STEP_SIZE_BYTES, KIB, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
@@ -73,6 +73,18 @@ async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
             yield joined
     finally:
         step.add_done_callback(close)
+
+
+async def read_whole(answer: Answer) -> Response:
+    """Return a response with all of its body."""
+    if isinstance(answer, Response):
+        return answer
+    assert isinstance(answer, StreamResponse), "a connection is not upgraded for a part of a request"
+    try:
+        body = b"".join([chunk async for chunk in as_async(answer.chunks)])
+    finally:
+        await close_chunks(answer.chunks)
+    return Response(answer.status, body, answer.fields, answer.content_type)
 
 
 async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | StreamResponse:

@@ -61,6 +61,7 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, json_re
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids, strong_batches
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
+from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
 from pynori.http.handlers.unique import check_marks
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
@@ -345,6 +346,8 @@ class _Saving:
 
     async def _commit(self, guards: Guards, batch: Batch) -> list[CommandResult]:
         work_for(self._request.database_name)
+        if (shard := self._request.open_database().shard.instance) is not None:
+            return await ShardedCommit(self._request, shard, guards).run(batch, partial(shard.submit_confirmed, batch))
         submit = self._database.admission.submit_guarded
         return await ServerCommitter(self._request).commit(guards, batch, lambda add_guards: submit(add_guards(batch)))
 

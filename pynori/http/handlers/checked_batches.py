@@ -31,11 +31,13 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_request
+from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.cluster_transactions import Outcome
+from pynori.sharding.surveys import Confirm
 
 T = TypeVar("T")
 
@@ -136,15 +138,16 @@ class _CheckedBatch:
                 deletes.append(command.only_collection or None)
         return Trial(batch, writes)
 
-    async def _with_guards(self, hold: Callable[[MakeTrial], Awaitable[T]]) -> T:
+    async def _with_guards(self, hold: Callable[[MakeTrial, Confirm | None], Awaitable[T]]) -> T:
         """Call `hold` when the transaction's queries are confirmed, and no other transaction has precedence."""
         database = self._opened.database
-        if self._guards is None and not (database.precedence.entries and database.admission.takes_guards):
-            return await hold(self._make_trial)
-        committer = ServerCommitter(self._request)
+        if self._guards is None and not database.precedence.entries:
+            return await hold(self._make_trial, None)
         guards = self._guards or Guards()
         positions = range(len(self._checks) + len(self._writes))
         whole = await gil.run(self._is_long, partial(self._make_trial, positions))
+        if (shard := self._opened.shard.instance) is not None:
+            return await ShardedCommit(self._request, shard, guards).run(whole.batch, partial(hold, self._make_trial))
         locks_all = bool(guards.queries or guards.ids)
 
         def hold_guarded(add_guards: AddGuards) -> Awaitable[T]:
@@ -153,9 +156,9 @@ class _CheckedBatch:
                     database.admission.check_takes_guards()
                 return Trial(add_guards(whole.batch), whole.writes, locks_all)
 
-            return hold(make_trial)
+            return hold(make_trial, None)
 
-        return await committer.commit(guards, whole.batch, hold_guarded)
+        return await ServerCommitter(self._request).commit(guards, whole.batch, hold_guarded)
 
     async def _agree(self, ids: list[str], values: list[dict[str, Any]]) -> int:
         request_id = self._request.raft_request_id()

@@ -117,7 +117,8 @@ async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> i
 
     try:
         if has_rules:
-            return await agreement.commit_checked([write["id"] for write in proposal.documents], make_trial, propose)
+            ids = [write["id"] for write in proposal.documents]
+            return await agreement.commit_checked(ids, make_trial, None, propose)
         return await agreement.commit(propose)
     except OutcomeNotKnown as error:
         if not request_id:

@@ -90,7 +90,7 @@ class Waits:
     async def _run_on_shards(self, results: Sequence[Any], wait_here: Callable[[], Awaitable[None]]) -> None:
         """Wait here and, in a sharded database, on the other shards that hold some of the documents."""
         instance = self.opened.shard.instance
-        if instance is None or (self.replicas_ms is None and self.indexes_ms is None):
+        if instance is None or ((self.replicas_ms is None or instance.is_strong) and self.indexes_ms is None):
             await wait_here()
             return
         shards = instance.shards

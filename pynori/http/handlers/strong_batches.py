@@ -20,6 +20,7 @@ from pynori.cluster.model.compare_exchange import GUARD_PREFIX, StoredValue
 from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
 from pynori.documents.database import Batch, CommandResult
+from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.view import key
@@ -44,6 +45,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
+from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
 from pynori.sharding.strong.instance import StrongShard
@@ -114,7 +116,9 @@ class _StrongBatch:
         batch = await gil.run(self._is_long, partial(self._make_batch, proposal.documents))
         old_guards = await gil.run(self._is_long, partial(self._find_old_guards, proposal.documents))
         condition = encode_condition(proposal.values, request.raft_request_id()) if proposal.values else b""
-        if (guards := self._parsed.guards) is None:
+        if isinstance(shard := self._opened.shard.instance, StrongShard):
+            results = await self._write_on_shards(shard, batch, condition)
+        elif (guards := self._parsed.guards) is None:
             results = await self._write(batch, condition)
         else:
             committer = ServerCommitter(request)
@@ -168,11 +172,17 @@ class _StrongBatch:
             raise ConsistencyChanged(f"the database '{self._opened.name}' is being converted. Try again.")
         return instance.member
 
+    async def _write_on_shards(self, shard: StrongShard, batch: Batch, condition: bytes) -> list[CommandResult]:
+        if condition:
+            write = partial(shard.submit_with, batch, partial(self._write_if, condition))
+        else:
+            write = partial(shard.submit_confirmed, batch)
+        if self._parsed.guards is None and not self._opened.database.precedence.entries:
+            return await write(None)
+        return await ShardedCommit(self._request, shard, self._parsed.guards or Guards()).run(batch, write)
+
     async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
-        if isinstance(shard := self._opened.shard.instance, StrongShard):
-            if condition:
-                return await shard.submit_with(batch, partial(self._write_if, condition))
-            return await shard.submit(batch, is_accepted=False, skips_validation=False)
+        self._opened.database.admission.check_takes_guards()
         if not condition:
             has_precedence = self._parsed.guards is not None
             return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)

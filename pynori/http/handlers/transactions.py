@@ -30,9 +30,7 @@ class ServerCommitter(Committer):
     """Works for one request, on the event loop."""
 
     def __init__(self, request: Request) -> None:
-        database = request.open_database().database
-        database.admission.check_takes_guards()
-        super().__init__(database)
+        super().__init__(request.open_database().database)
         self._request = request
 
     async def _wait(self, entry: Entry, wait_ms: int | None = None) -> None:
@@ -43,10 +41,15 @@ class ServerCommitter(Committer):
         return await self._request.server.query_threads.answer(planned, partial(read_response, planned))
 
     async def _compute(self, size_bytes: int, call: Callable[[], T]) -> T:
-        return await gil.run(size_bytes > _LOOP_SIZE_BYTES_MAX, call)
+        return await compute(size_bytes, call)
 
     async def _finish_writes(self) -> None:
         await self._database.finish_writes()
+
+
+async def compute(size_bytes: int, call: Callable[[], T]) -> T:
+    """Make a call whose time grows with `size_bytes`."""
+    return await gil.run(size_bytes > _LOOP_SIZE_BYTES_MAX, call)
 
 
 def patience_of(request: Request) -> int | None:
@@ -70,11 +73,14 @@ def outline_of(commands: Sequence[AnyCommand]) -> Batch:
 
 async def give_precedence(request: Request) -> Response:
     """Make the writes wait that would outdate the next attempt of a transaction, and return an `Id` for its commit."""
+    return json_response({"Id": await ServerCommitter(request).give_precedence(precedence_in(request))})
+
+
+def precedence_in(request: Request) -> PrecedenceRequest:
     try:
-        wanted = msgspec.convert(request.json_object(), PrecedenceRequest)
+        return msgspec.convert(request.json_object(), PrecedenceRequest)
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"the body must describe the reads and writes of a transaction: {error}") from None
-    return json_response({"Id": await ServerCommitter(request).give_precedence(wanted)})
 
 
 def end_precedence(request: Request) -> Response:

@@ -13,6 +13,7 @@ import msgspec
 from pynori.documents.shortening import shortened
 from pynori.errors import IndexDoesNotExist
 from pynori.http.core.response import JSON, Answer, Response, json_response
+from pynori.http.core.stream import read_whole
 from pynori.http.handlers import studio
 from pynori.http.handlers.collections import PREVIEW_ROWS_MAX
 from pynori.http.handlers.exploring import NEEDS_INDEX
@@ -20,7 +21,7 @@ from pynori.http.handlers.queries import CSV, query_in_body
 from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding import aggregates, by_query, listings
 from pynori.http.sharding import query_responses as responses
-from pynori.http.sharding.orchestrator import Orchestrator, read_whole
+from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_responses import Pieces, open_query, respond
 from pynori.limits import BY_QUERY_BATCH, FREQUENT_VALUES_DOCUMENTS_MAX, QUERY_PIECES_SIZE_BYTES
 from pynori.queries.plan.parsing import parsed

@@ -3,11 +3,14 @@
 If one shard holds all ids and nothing is included from elsewhere, the request is forwarded to it. Otherwise `_Load`
 fetches the documents in the order of the request. It notes the ids, change vectors and compare-exchange keys at their
 include paths, and then fetches those too.
+
+**Invariant:** the documents of a response have all of a batch, or none of it. A load is confirmed before it is sent.
+One that is too large to wait for that, or that writes keep outdating, reads the snapshots of a cut.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 from typing import Any, Final
@@ -19,24 +22,35 @@ from pynori_core.documents import key_of
 from pynori_core.encoding import parse_json
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.documents.other_shards import ForeignDocument, as_read
 from pynori.documents.revisions import included_revisions
 from pynori.errors import LimitExceeded, with_our_errors
 from pynori.http.core.conditions import IF_NONE_MATCH
-from pynori.http.core.response import Answer, Reply, Response, StreamResponse, encode_json, tagged_response
+from pynori.http.core.response import (
+    Answer,
+    Reply,
+    Response,
+    StreamResponse,
+    close_chunks,
+    encode_json,
+    tagged_response,
+)
 from pynori.http.core.stream import read_ahead
 from pynori.http.handlers import compare_exchange, documents
+from pynori.http.sharding.load_sources import DocumentsAtCut, LatestDocuments
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.queries.json_text import fields_of
 from pynori.queries.results.includes import ids_at
 from pynori.rql.ast import split_path
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.sharding.instance import fetched_in_order
+from pynori.sharding.instance import DocumentSource, fetched_in_order
 from pynori.sharding.shards import together
 
 REVISIONS_CALL: Final = "included revisions"
 ONE_MISSING: Final = b'{"Results":[null],'
+_ATTEMPTS_BEFORE_CUT: Final = 4  # A cut briefly holds up the batches over several shards.
 # Query keys that the orchestrator handles itself. The others are passed on to the documents' shards.
 _NOT_FOR_SHARDS: Final = ("id", "include", "cmpxchg", "revisions", "metadataonly")
 
@@ -49,13 +63,41 @@ def load(orchestrator: Orchestrator, ids: list[str]) -> Reply:
         if len(ids) < 2 or all(orchestrator.map.shard_of(id) is shard for id in ids):
             return orchestrator.forward(shard)
     documents.check_load(ids, query.get("include") or [])
-    return _Load(orchestrator, ids).respond()
+    return _load_from_shards(orchestrator, ids)
+
+
+async def _load_from_shards(orchestrator: Orchestrator, ids: list[str]) -> Answer:
+    if not _is_isolated(orchestrator):
+        loading = _Load(orchestrator, ids, None)
+        return await loading.respond(loading.pieces())
+    for _ in range(_ATTEMPTS_BEFORE_CUT):
+        latest = LatestDocuments(orchestrator.shards, orchestrator.map)
+        loading = _Load(orchestrator, ids, latest)
+        answer = await loading.respond(loading.pieces())
+        if isinstance(answer, StreamResponse):
+            await close_chunks(answer.chunks)
+            break
+        if await latest.confirm():
+            return answer
+    at_cut = DocumentsAtCut(orchestrator.shards, orchestrator.map)
+    loading = _Load(orchestrator, ids, at_cut)
+    return await loading.respond(loading.pieces_at(at_cut))
+
+
+def _is_isolated(orchestrator: Orchestrator) -> bool:
+    """Return whether loads see whole batches. Eventually consistent copies stay readable instead if a node fails."""
+    shard_map = orchestrator.map
+    if shard_map.is_strong:
+        return True
+    has_old_nodes = orchestrator.request.server.state.nodes_below(Feature.SHARD_ISOLATION)
+    return not has_old_nodes and all(shard.has_one_copy for shard in shard_map.shards)
 
 
 class _Load:
     """A load that needs several shards. A large response is streamed, and has no ETag."""
 
-    def __init__(self, orchestrator: Orchestrator, ids: list[str]) -> None:
+    def __init__(self, orchestrator: Orchestrator, ids: list[str], source: DocumentSource | None) -> None:
+        self._source = source
         self._orchestrator = orchestrator
         self._request = request = orchestrator.request
         self._ids = ids
@@ -69,8 +111,8 @@ class _Load:
         self._value_keys: dict[str, None] = {}
         self._guards: dict[str, Any] = {}
 
-    async def respond(self) -> Answer:
-        answer = await read_ahead(StreamResponse(self._pieces()), limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
+    async def respond(self, pieces: AsyncIterator[bytes]) -> Answer:
+        answer = await read_ahead(StreamResponse(pieces), limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
         if isinstance(answer, StreamResponse) or self._guards:
             return answer
         if len(self._ids) == 1 and answer.body.startswith(ONE_MISSING):
@@ -79,11 +121,22 @@ class _Load:
             return answer
         return tagged_response(self._request, answer.body, f"{xxh3_64_of(answer.body):016x}")
 
-    async def _pieces(self) -> AsyncIterator[bytes]:
+    async def pieces_at(self, at_cut: DocumentsAtCut) -> AsyncIterator[bytes]:
+        """Yield `pieces` while the shards that they may need hold their snapshots."""
+        shards = list(at_cut.map.shards)
+        if not self._include_paths:
+            numbers = {shard.number for shard, _ in self._orchestrator.by_shard(self._ids)}
+            shards = [shard for shard in shards if shard.number in numbers]
+        await at_cut.open(self._request.server, shards)
+        async with aclosing(at_cut), aclosing(self.pieces()) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    async def pieces(self) -> AsyncGenerator[bytes, None]:
         """Yield the body: the documents, then those that they include, and then the other included data."""
         yield b'{"Results":['
         separator = b""
-        async with aclosing(fetched_in_order(self._orchestrator.shards, self._ids)) as in_order:
+        async with aclosing(fetched_in_order(self._orchestrator.shards, self._ids, source=self._source)) as in_order:
             async for fetched in in_order:
                 document = with_our_errors(as_read)(fetched, True)
                 yield separator + (b"null" if document is None else await self._result(document))
@@ -92,7 +145,7 @@ class _Load:
         requested_keys = set(map(key_of, self._ids)) if self._included else ()
         included = [key.decode() for key in self._included if key not in requested_keys]
         separator = b""
-        async with aclosing(fetched_in_order(self._orchestrator.shards, included)) as in_order:
+        async with aclosing(fetched_in_order(self._orchestrator.shards, included, source=self._source)) as in_order:
             async for fetched in in_order:
                 if isinstance(fetched, ForeignDocument):
                     yield b"%b%b:%b" % (separator, encode_json(fetched.id), fetched.json)

@@ -23,7 +23,8 @@ from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
 from pynori.documents.wire import PREFERRED_FIELD
 from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Deferred, Reply, Response, StreamResponse, as_async, close_chunks, settle
+from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
+from pynori.http.core.stream import read_whole
 from pynori.http.sharding import forwarding
 from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
@@ -164,18 +165,6 @@ class Orchestrator:
         if node not in shard.topology.instances:
             raise InvalidArgument(f"{shard.title} has no instance on node '{node[:20]}'")
         return await self._send_to(shard_request(self.request), Instance.of(shard, node))
-
-
-async def read_whole(answer: Answer) -> Response:
-    """Return a shard's response with all of its body."""
-    if isinstance(answer, Response):
-        return answer
-    assert isinstance(answer, StreamResponse), "a connection is not upgraded for a part of a request"
-    try:
-        body = b"".join([chunk async for chunk in as_async(answer.chunks)])
-    finally:
-        await close_chunks(answer.chunks)
-    return Response(answer.status, body, answer.fields, answer.content_type)
 
 
 ShardedHandler = Callable[[Orchestrator], Reply]

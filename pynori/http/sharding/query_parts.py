@@ -10,11 +10,11 @@ also ends when the connection does, so an orchestrator that dies leaves no snaps
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -39,6 +39,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+from pynori.server.sharding.leases import Lease
 from pynori.sharding.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
 from pynori.sharding.queries.members import EXTENSIONS_CALL, SERIES_CALL, call_for_series
 from pynori.sharding.queries.page import INDEX_CALL, NewIndex
@@ -133,7 +134,7 @@ class QueryParts:
             return _as_sent(opening, request)
         id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
         self._open[id] = (planned.job, execution)
-        return Streamed((id, _as_sent(opening, request)), _Lease(partial(self._close, id)))
+        return Streamed((id, _as_sent(opening, request)), Lease(partial(self._close, id)))
 
     async def _plan(self, opened: OpenDatabase, request: QueryRequest, new_index: NewIndex) -> PlannedQuery:
         """Plan a query. This node may have yet to hear of an index that another one has just created."""
@@ -211,22 +212,3 @@ class QueryParts:
             job, execution = self._open.pop(id)
             job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
             execution.close()
-
-
-class _Lease(AsyncIterator[NoReturn]):
-    """An empty stream that releases an open part when it is closed or collected."""
-
-    def __init__(self, release: Callable[[], None]) -> None:
-        self._release = release
-        self._loop = asyncio.get_running_loop()
-
-    async def __anext__(self) -> NoReturn:
-        raise StopAsyncIteration
-
-    async def aclose(self) -> None:
-        self._release()
-
-    def __del__(self) -> None:
-        """Release the part of a caller that was cancelled before it got the lease."""
-        with suppress(RuntimeError):  # the event loop has ended
-            self._loop.call_soon_threadsafe(self._release)

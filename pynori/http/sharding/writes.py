@@ -17,8 +17,8 @@ import msgspec
 from pynori_core.documents import id_bucket
 from pynori_core.http import id_in_batch, id_in_query
 
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import Shard
-from pynori.documents.guards import NOT_ON_SHARDS
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
 from pynori.documents.wire import QUERY_KEY, UNKNOWN, ExpiryResult
@@ -28,6 +28,7 @@ from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
 from pynori.http.handlers import expiration, operations, request_ids
+from pynori.http.handlers.transactions import precedence_in
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.rules import ANY_SHARD, HERE, Rules, by_id, own, refused
@@ -37,7 +38,9 @@ from pynori.server.base.operations import Operations
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.strong.instance import issuer_of
 from pynori.server.server import Server
+from pynori.server.sharding import precedence
 from pynori.server.sharding.calls import Needs
+from pynori.server.sharding.isolation import Isolation
 from pynori.sharding.eventual.instance import EventualShard
 from pynori.sharding.parts import random_bucket
 from pynori.sharding.shards import Instance, together
@@ -180,6 +183,19 @@ async def _outcome_on_other_nodes(orchestrator: Orchestrator) -> Response:
     return json_response(next(known, {"Outcome": UNKNOWN}))
 
 
+async def give_precedence(orchestrator: Orchestrator) -> Response:
+    server = orchestrator.request.server
+    if server.state.nodes_below(Feature.SHARD_ISOLATION):
+        raise NotSupportedInSharding("a sharded database gives precedence only when all nodes have version 0.4.0")
+    wanted = precedence_in(orchestrator.request)
+    return json_response({"Id": await precedence.take(orchestrator.shards, server.rand, wanted)})
+
+
+async def end_precedence(orchestrator: Orchestrator) -> Response:
+    await precedence.end(orchestrator.shards, orchestrator.request.required("id"))
+    return Response(204)
+
+
 def hilo(orchestrator: Orchestrator) -> Reply:
     return orchestrator.forward(orchestrator.map.shard_of(ID_PREFIX + orchestrator.request.text("tag")))
 
@@ -243,6 +259,8 @@ def register(server: Server) -> None:
         return serve_operation_of(server.sharding.operations_with(opened.name, id), id, kills)
 
     server.sharding.calls.register(OPERATION_CALL, serve_operation, Needs.OPEN)
+    precedence.register(server.sharding.calls)
+    Isolation(server.state, server.rand).register(server.sharding.calls)
 
 
 _TO_FIRST_DOCUMENT = own(to_first_document, "any shard")
@@ -258,8 +276,8 @@ RULES: Rules = {
     "POST /bulk_docs/stage": refused("stages a batch only in a request to one of its shards"),
     "POST /bulk_docs/upsert": refused("takes no upserts, because no writer sees all its documents"),
     "POST /bulk_docs/outcome": Rule(outcome, "the shard of the request id", is_gated=False),
-    "DELETE /bulk_docs/precedence": refused(NOT_ON_SHARDS),
-    "POST /bulk_docs/precedence": refused(NOT_ON_SHARDS),
+    "DELETE /bulk_docs/precedence": own(end_precedence, "each shard"),
+    "POST /bulk_docs/precedence": own(give_precedence, "each shard"),
     "DELETE /cmpxchg": ANY_SHARD,
     "GET /cmpxchg": ANY_SHARD,
     "PUT /cmpxchg": ANY_SHARD,

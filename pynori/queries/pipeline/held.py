@@ -45,7 +45,8 @@ LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may 
 
 def stamp_of(database: Database, last_etag: int) -> str:
     """Return a string that is equal for two queries only if they have read the same documents."""
-    separator = GUARDABLE if database.admission.takes_guards else "/"
+    neighbours = database.neighbours
+    separator = "/" if neighbours is not None and neighbours.has_old_nodes else GUARDABLE
     return f"{database.id}{separator}{last_etag}{'' if database.may_expire else NOTHING_EXPIRES}"
 
 
@@ -54,7 +55,9 @@ def joint_stamp(stamps: Sequence[str]) -> str:
     if not all(stamps):
         return ""
     listed = " ".join(stamps)
-    return listed if len(stamps) <= LISTED_STAMPS_MAX else sha256(listed.encode()).hexdigest()
+    if len(stamps) <= LISTED_STAMPS_MAX:
+        return listed
+    return sha256(listed.encode()).hexdigest() + (GUARDABLE if GUARDABLE in listed else "")
 
 
 def new_moment_id() -> str:

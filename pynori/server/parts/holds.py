@@ -133,6 +133,7 @@ class Holds(Part):
         """
         holder = Holder.CLUSTER_TRANSACTION
         lock = Lock.of_all(holder) if locks_all else Lock(trial, holder=holder)
+        lock.announce(id.encode(), trial)
         await self._database.locks.acquire(lock)
         self._taking_count += 1
         try:

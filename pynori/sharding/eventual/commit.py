@@ -48,6 +48,7 @@ from pynori.sharding.eventual.decisions import FORMAT_VERSION, Outcome, Transact
 from pynori.sharding.eventual.standby import PreparedPart, Progress, Standbys
 from pynori.sharding.parts import Part, Split, raise_first, split_batch
 from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.surveys import Confirm
 
 NOTES: Final = "sharding/decisions"  # the id of the notes; each is named by its transaction
 REOPENING_S_MAX: Final = 3.0
@@ -118,7 +119,9 @@ class Coordinator:
 
     # ---- one transaction
 
-    async def write(self, batch: Batch, split: Split, is_accepted: bool, deadline: float) -> list[CommandResult]:
+    async def write(
+        self, batch: Batch, split: Split, is_accepted: bool, deadline: float, confirm: Confirm | None = None
+    ) -> list[CommandResult]:
         """Write all parts of a batch, or none. `deadline` ends the wait for locks, by the time of the event loop.
 
         The first attempt asks all shards at once, and none of them waits for a lock. If one finds a document locked, a
@@ -128,12 +131,18 @@ class Coordinator:
         is_large = batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
         own, parts = await gil.run(is_large, partial(split_batch, batch, split))
         try:
-            return await self._attempt(own, parts, split, is_accepted, None)
+            return await self._attempt(own, parts, split, is_accepted, None, confirm)
         except PartLocked:
-            return await self._attempt(own, parts, split, is_accepted, deadline)
+            return await self._attempt(own, parts, split, is_accepted, deadline, confirm)
 
     async def _attempt(
-        self, own: Batch, parts: Mapping[int, Part], split: Split, is_accepted: bool, deadline: float | None
+        self,
+        own: Batch,
+        parts: Mapping[int, Part],
+        split: Split,
+        is_accepted: bool,
+        deadline: float | None,
+        confirm: Confirm | None,
     ) -> list[CommandResult]:
         """Run the two-phase commit once, under a new transaction id. Without a deadline, no shard waits for a lock."""
         if split.has_own_documents:
@@ -143,11 +152,14 @@ class Coordinator:
         transaction = Transaction(id, self._own, self._database.id, groups, wants_timestamp=True)
         attempt = _Attempt(transaction, split, parts, deadline)
         lock = Lock(own, self._own.node)
+        lock.announce(id, own)
         self._running.add(id)
         self.own_part_count += split.has_own_documents
         try:
             try:
                 await self._prepare_all(attempt, lock)
+                if confirm is not None:
+                    await confirm(id)
                 timestamp = self._choose_timestamp(attempt)
                 await self._copy_parts(attempt, own, timestamp)
                 decision = Decision(FORMAT_VERSION, list(attempt.asked.values()), timestamp)
@@ -193,7 +205,7 @@ class Coordinator:
         """Return the latest of the shards' present times, or 0 if a shard has proposed none."""
         if len(attempt.proposals) < len(attempt.parts):
             return 0
-        return max(self._database.next_timestamp(), *attempt.proposals)
+        return max([self._database.next_timestamp(), *attempt.proposals])
 
     async def _prepare(self, attempt: _Attempt, number: int) -> None:
         """Have an instance of one other shard prepare its part, and record its response in the attempt."""

@@ -60,7 +60,9 @@ class StoredPart(msgspec.Struct, array_like=True, frozen=True):
 
     def lock(self, batch: Batch) -> Lock:
         """Return the lock for the part, whose commands `batch` has."""
-        return Lock(batch, self.awaited_node, self.part.source_keys())
+        lock = Lock(batch, self.awaited_node, self.part.source_keys())
+        lock.announce(self.transaction.id, batch)
+        return lock
 
 
 class HeldPart:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import Batch, CommandResult, stays_within
+from pynori_core.documents import Batch, CommandResult, key_of, stays_within
 
 from pynori.cluster.model.sharding import Shard, State
 from pynori.documents.database import Database
-from pynori.documents.locks import Holder
+from pynori.documents.locks import Holder, Lock
+from pynori.documents.view import can_be_stored
 from pynori.errors import PynoriError, ShardMoved
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
@@ -33,9 +34,10 @@ from pynori.sharding.eventual.held_parts import StoredPart, problems_of
 from pynori.sharding.eventual.intents import Intents, LateResults
 from pynori.sharding.eventual.standby import Copies, Progress
 from pynori.sharding.eventual.succession import Succession
-from pynori.sharding.instance import LOOK_S, ShardInstance
+from pynori.sharding.instance import LOOK_S, Replaced, ShardInstance
 from pynori.sharding.parts import Part, Split
 from pynori.sharding.shards import Shards
+from pynori.sharding.surveys import Confirm, PendingBatch
 
 # An instance lifts a fence by itself after this long, so that a shard can serve without the cluster's majority. It
 # never does if its successors must not have conflicts, because they may already be serving.
@@ -222,12 +224,42 @@ class EventualShard(ShardInstance):
         self._refuse_if_leaving()
         return await self.coordinator.write(batch, split, is_accepted, self._lock_deadline())
 
+    async def _route_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
+        await self.copies.wait_until_free(batch, self._lock_deadline())
+        if self.is_leaving or not self._is_sharded or self.shards.map.is_strong:
+            raise Replaced
+        split = Split(batch, self.shards.map, self.shard.group_id, self._rand)
+        return await self.coordinator.write(batch, split, False, self._lock_deadline(), confirm)
+
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         """Write a batch of this shard's documents as soon as no part or copy locks them. Raises ShardMoved."""
         await self.copies.wait_until_free(batch, self._lock_deadline())
         await self.wait_for_locks(batch, is_accepted)
         self.admit()
         return await self._database.submit_here(batch, is_accepted)
+
+    async def finish_writes(self, wait_s: float) -> None:
+        await super().finish_writes(wait_s)
+        await self._database.finish_writes()  # Most writes go straight to the writer.
+
+    # ---- reads
+
+    def pending_batches(self) -> list[PendingBatch]:
+        deadline = self._lock_deadline()
+
+        def describe(lock: Lock) -> PendingBatch:
+            return PendingBatch(lock.name, lambda: lock.changes, lambda: self._locks.wait_for(lock, deadline))
+
+        return list(map(describe, self._locks.of_batches))
+
+    async def wait_for_batches(self, ids: Iterable[str]) -> None:
+        locks = [lock for lock in self._locks.of_batches if lock.holder is Holder.SHARDED_BATCH]
+        if not locks:
+            return
+        wanted = Lock.of_keys(map(key_of, filter(can_be_stored, ids)), Holder.SHARDED_BATCH)
+        deadline = self._lock_deadline()
+        for lock in filter(wanted.overlaps, locks):
+            await self._locks.wait_for(lock, deadline)
 
     async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
         deadline = self._lock_deadline()

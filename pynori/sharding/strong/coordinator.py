@@ -36,6 +36,7 @@ from pynori.sharding.shards import Instance, Shards
 from pynori.sharding.strong import calls
 from pynori.sharding.strong.notes import FORMAT_VERSION, GENERATION, AgreedNotes, Commit, Decision, Intent
 from pynori.sharding.strong.participant import Participant, is_large
+from pynori.sharding.surveys import Confirm
 
 
 @dataclass(slots=True)
@@ -75,7 +76,9 @@ class Coordinator:
         self._notes = AgreedNotes(database)
         self._home = Participant(database, self._notes, rand)
 
-    async def write(self, batch: Batch, split: Split, commit: Commit, deadline: float) -> list[CommandResult]:
+    async def write(
+        self, batch: Batch, split: Split, commit: Commit, deadline: float, confirm: Confirm | None = None
+    ) -> list[CommandResult]:
         """Write all parts of a batch, or none. Raises ShardMoved if it should be tried again.
 
         The first attempt asks all shards at once, and waits for no lock. The second asks them in the order of their
@@ -83,20 +86,22 @@ class Coordinator:
         """
         own, parts = await gil.run(is_large(batch), partial(split_batch, batch, split))
         try:
-            return await self._run(self._new_attempt(split, own, parts, None), commit)
+            return await self._run(self._new_attempt(split, own, parts, None), commit, confirm)
         except PartLocked:
-            return await self._run(self._new_attempt(split, own, parts, deadline), commit)
+            return await self._run(self._new_attempt(split, own, parts, deadline), commit, confirm)
 
     def _new_attempt(self, split: Split, own: Batch, parts: Mapping[int, Part], deadline: float | None) -> _Attempt:
         id = self._rand.random_bytes(16).hex().encode()
         return _Attempt(id, self._notes.read(GENERATION, b""), split, own, parts, deadline)
 
-    async def _run(self, attempt: _Attempt, commit: Commit) -> list[CommandResult]:
+    async def _run(self, attempt: _Attempt, commit: Commit, confirm: Confirm | None) -> list[CommandResult]:
         self.running.add(attempt.id)
         try:
             try:
                 await self._lock_all(attempt)
-                timestamp = max(self._database.next_timestamp(), *attempt.proposals)
+                if confirm is not None:
+                    await confirm(attempt.id)
+                timestamp = max([self._database.next_timestamp(), *attempt.proposals])
                 participants = [Instance.of(shard, "") for shard in attempt.asked.values()]
                 decision = Decision(FORMAT_VERSION, timestamp, participants)
                 own_results = await self._home.decide(attempt.id, attempt.own, decision, commit)

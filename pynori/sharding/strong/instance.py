@@ -31,6 +31,7 @@ from pynori.sharding.strong.fences import FENCE_BODY, fence_name
 from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Commit, Intent
 from pynori.sharding.strong.participant import Participant
 from pynori.sharding.strong.resolver import Resolver
+from pynori.sharding.surveys import Confirm, PendingBatch
 
 _CUT_BODY: Final = encode_lock(is_closure=True)
 
@@ -151,9 +152,9 @@ class StrongShard(ShardInstance):
                 raise
         return await self._write(batch, is_accepted, skips_validation=True)
 
-    def submit_with(self, batch: Batch, commit: Commit) -> asyncio.Future[list[CommandResult]]:
+    def submit_with(self, batch: Batch, commit: Commit, confirm: Confirm | None) -> asyncio.Future[list[CommandResult]]:
         """Write a validated batch, of which `commit` gives this shard's part to the writer and so decides the whole."""
-        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, commit)))
+        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, commit, confirm)))
 
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         commit = partial(self._commit, is_accepted)
@@ -167,12 +168,16 @@ class StrongShard(ShardInstance):
         if not self._can_be_home:
             return await self._hand_on(batch, split)
         await self.wait_for_locks(batch, is_accepted)
-        return await self._write_as_home(batch, split, commit)
+        return await self._write_as_home(batch, split, commit, None)
 
-    async def _route_with(self, batch: Batch, commit: Commit) -> list[CommandResult]:
+    async def _route_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
+        await self.wait_for_locks(batch, False)
+        return await self._route_with(batch, partial(self._commit, False), confirm)
+
+    async def _route_with(self, batch: Batch, commit: Commit, confirm: Confirm | None) -> list[CommandResult]:
         if not self._can_be_home:
             raise Replaced
-        return await self._write_as_home(batch, self._split(batch), commit)
+        return await self._write_as_home(batch, self._split(batch), commit, confirm)
 
     def _split(self, batch: Batch) -> Split:
         return Split(batch, self.shards.map, self.shard.group_id if self._can_be_home else "", self._rand)
@@ -181,14 +186,16 @@ class StrongShard(ShardInstance):
     def _can_be_home(self) -> bool:
         return self.shard.state is not State.RETIRED and not self.is_leaving
 
-    async def _write_as_home(self, batch: Batch, split: Split, commit: Commit) -> list[CommandResult]:
+    async def _write_as_home(
+        self, batch: Batch, split: Split, commit: Commit, confirm: Confirm | None
+    ) -> list[CommandResult]:
         self.admit()
-        if not split.foreign:
+        if not split.foreign and confirm is None:
             return await self._commit_past_locks(batch, commit)
         if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
             await self.notes.catch_up()
             raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
-        return await self._coordinator.write(batch, split, commit, self._lock_deadline())
+        return await self._coordinator.write(batch, split, commit, self._lock_deadline(), confirm)
 
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         await self.wait_for_locks(batch, is_accepted)
@@ -202,6 +209,14 @@ class StrongShard(ShardInstance):
         return self.notes.past_locks(lambda: commit(copy_batch(batch), 0), self._lock_deadline())
 
     # ---- reads
+
+    def pending_batches(self) -> list[PendingBatch]:
+        notes = self.notes
+        deadline = self._lock_deadline()
+        return [
+            PendingBatch(name, partial(notes.read_changes, name), partial(notes.wait_for_release, name, deadline))
+            for name in notes.lock_names()
+        ]
 
     async def wait_for_batches(self, ids: Iterable[str] | None) -> None:
         """Return when the batches have ended that now lock one of some documents, or with None any."""

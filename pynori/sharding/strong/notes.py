@@ -12,10 +12,11 @@ from typing import Final, TypeVar
 
 import msgspec
 from pynori_core.documents import Batch, CommandResult
-from pynori_core.writer import SHARD_LOCKS, blocking_lock, lock_has_any, write_agreed_note
+from pynori_core.writer import SHARD_LOCKS, blocking_lock, changed_keys, lock_has_any, write_agreed_note
 
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
+from pynori.documents.locks import ChangedKeys
 from pynori.errors import Corrupt, DatabaseClosed, Overloaded, PartLocked, ShardMoved, ShardUnavailable, with_our_errors
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
@@ -41,6 +42,7 @@ class Intent(msgspec.Struct, array_like=True, frozen=True):
     version: int
     coordinator: Instance  # Its shard is the *home* of the transaction, which has the decision.
     part: Part | None  # None in the home shard, whose part is written with the decision
+    changes: dict[bytes, list[bytes]] | None = None  # the `ChangedKeys` of the home's part
 
 
 class Decision(msgspec.Struct, array_like=True, frozen=True):
@@ -108,6 +110,13 @@ class AgreedNotes:
         if keys is None:
             return names
         return [name for name in names if (body := self.read(LOCKS, name)) and lock_has_any(body, keys)]
+
+    def read_changes(self, name: bytes) -> ChangedKeys:
+        """Return what a transaction is going to change in this shard."""
+        intent = self.decode(INTENTS, name, Intent)
+        if intent is None:
+            return {}
+        return intent.changes if intent.part is None else changed_keys(intent.part.batch())
 
     async def write(self, id: str, name: bytes, body: bytes) -> None:
         batch = Batch()

@@ -143,8 +143,11 @@ def _taking_of(id: bytes, intent: Intent, batch: Batch, further_keys: Iterable[b
     """Return the batch that locks the documents of a part, and stores its intent."""
     keys, prefixes = batch_keys(batch)
     keys.update(further_keys)
+    changes = changed_keys(batch)
+    if intent.part is None and changes is not None:
+        intent = msgspec.structs.replace(intent, changes={name: sorted(changes[name]) for name in changes})
     taking = Batch()
-    write_agreed_note(taking, LOCKS, id, encode_lock(keys, prefixes, written=changed_keys(batch) or ()))
+    write_agreed_note(taking, LOCKS, id, encode_lock(keys, prefixes, written=changes or ()))
     write_agreed_note(taking, INTENTS, id, msgspec.msgpack.encode(intent))
     return taking
 

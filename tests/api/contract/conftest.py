@@ -58,19 +58,20 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable
             address = request.getfixturevalue("url")
         elif place == "cluster":
             address = f"{request.getfixturevalue('nodes')[0]}/{next(NAMES)}"
-        elif place == "sharded":
-            address = create_sharded(request.getfixturevalue("nodes")[0], next(NAMES))
+        elif place in ("sharded", "strong shards"):
+            copy_count = 1 if place == "sharded" else 3
+            address = create_sharded(request.getfixturevalue("nodes")[0], next(NAMES), copy_count)
         yield lambda: opened.enter_context(pynori.open(address))
-        if place in ("cluster", "sharded"):
+        if place in ("cluster", "sharded", "strong shards"):
             delete(request.getfixturevalue("nodes")[0], address.rpartition("/")[2], opened)
     if place in ("folder", "joined"):
         assert check(tmp_path / "db") == []
 
 
-def create_sharded(url: str, name: str) -> str:
+def create_sharded(url: str, name: str, copy_count: int = 1) -> str:
     record = {"DatabaseName": name, "Sharding": {"Shards": {"0": {}, "1": {}, "2": {}}}}
     with HttpClient(url) as client:
-        client.call("PUT", "/admin/databases", record)
+        client.call("PUT", f"/admin/databases?replicationFactor={copy_count}", record)
     return f"{url}/{name}"
 
 

@@ -1,4 +1,4 @@
-"""What a transaction guarantees on every kind of database, and what shards lack."""
+"""What a transaction guarantees on every kind of database."""
 
 from concurrent.futures import ThreadPoolExecutor, wait
 
@@ -77,8 +77,8 @@ def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiti
     assert db.get("seats/1") == {"order": 2}
 
 
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_a_patient_writer_lets_a_transaction_of_a_replicated_database_win(db, monkeypatch):
+@pytest.mark.parametrize("connect", ["cluster", "sharded", "strong shards"], indirect=True)
+def test_a_patient_writer_lets_a_transaction_win(db, monkeypatch):
     monkeypatch.setattr(limits, "PRECEDENCE_REPLICATED_MS_MAX", 0)
     monkeypatch.setattr(precedence, "DURATION_MS_MIN", limits.PRECEDENCE_MS_MAX)
     writes = []
@@ -102,17 +102,3 @@ def test_a_write_that_has_waited_learns_of_a_unique_field(db, connect, waiting_w
     with pytest.raises(DuplicateValue):
         db.put("seats/1", {"number": 7})
     assert waiting_writes
-
-
-@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
-def test_a_transaction_on_shards_goes_on_without_precedence(db):
-    reads = []
-
-    def function(session):
-        reads.append(session.get("Seats", 1))
-        with ThreadPoolExecutor(1) as other:
-            if len(reads) < 6:
-                other.submit(db.put, "seats/1", {}).result()
-
-    db.transaction(function)
-    assert len(reads) == 6

@@ -1,0 +1,174 @@
+"""A shard's side of serializable transactions and of loads that see whole batches. PROTOCOL.md lists the calls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
+from typing import Final, TypeVar
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori import limits
+from pynori.cluster.model.compare_exchange import POSITION
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.documents.horizons import LAST_PURGED
+from pynori.documents.other_shards import Fetched
+from pynori.documents.view import can_be_stored
+from pynori.errors import DatabaseClosed, ShardMoved, with_our_errors
+from pynori.runtime.net.calls import Items, Streamed
+from pynori.runtime.system.rand import Rand
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.calls import Needs, ShardCalls
+from pynori.server.sharding.cuts import take_at_cut
+from pynori.server.sharding.leases import Lease
+from pynori.sharding.instance import ShardInstance, read_documents
+from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_changed_etags
+
+T = TypeVar("T")
+SURVEY_CALL: Final = "survey"
+CONFIRM_SURVEY_CALL: Final = "confirm survey"
+FETCH_CALL: Final = "fetch with etag"
+CONFIRM_FETCH_CALL: Final = "confirm fetch"
+HOLD_CUT_CALL: Final = "hold cut"
+FETCH_AT_CUT_CALL: Final = "fetch at cut"
+_CATCH_UP_S_MAX: Final = 1.0  # A cluster-wide transaction may be waiting for the locks of the very caller.
+
+
+class Isolation:
+    """Belongs to the event loop of one node."""
+
+    def __init__(self, state: ClusterState, rand: Rand) -> None:
+        self._state = state
+        self._rand = rand
+        self._snapshots: dict[bytes, tuple[Database, DocumentSnapshot]] = {}
+
+    def register(self, calls: ShardCalls) -> None:
+        calls.register(SURVEY_CALL, self.survey)
+        calls.register(CONFIRM_SURVEY_CALL, self.confirm_survey)
+        calls.register(FETCH_CALL, self.fetch)
+        calls.register(CONFIRM_FETCH_CALL, self.confirm_fetch)
+        calls.register(HOLD_CUT_CALL, self.hold_cut, takes_input=True)
+        calls.register(FETCH_AT_CUT_CALL, self.fetch_at_cut, Needs.OPEN)
+
+    # ---- transactions
+
+    async def survey(self, opened: OpenDatabase, collection_keys: list[bytes]) -> Survey:
+        """Return the state of some collections, after the batches that are changing them now."""
+        for batch in await _find_changing(opened, collection_keys, None):
+            await batch.wait()
+        database = opened.database
+        return Survey(database.id, read_changed_etags(database, collection_keys), self._applied_index(opened))
+
+    async def confirm_survey(
+        self, opened: OpenDatabase, instance_id: str, changed_etags: dict[bytes, int], raft_index: int, own_name: bytes
+    ) -> bool:
+        """Return whether a survey still holds, and no other batch is changing its collections."""
+        try:
+            async with asyncio.timeout(_CATCH_UP_S_MAX):
+                await self._apply_until(opened, raft_index)
+        except TimeoutError:
+            return False
+        if instance_id != opened.database.id or await _find_changing(opened, list(changed_etags), own_name):
+            return False
+        return read_changed_etags(opened.database, changed_etags) == changed_etags
+
+    def _applied_index(self, opened: OpenDatabase) -> int:
+        """Return a raft index that covers the cluster-wide transactions which earlier reads have seen."""
+        return min(opened.database.position(POSITION), self._state.raft_index) if opened.strong is None else 0
+
+    async def _apply_until(self, opened: OpenDatabase, raft_index: int) -> None:
+        """Apply the cluster-wide transactions that another shard has shown, since those may take no locks."""
+        if opened.transactions.last_applied < raft_index:
+            await self._state.wait_for_index(raft_index)
+            # A transaction that is cancelled midway would be applied again.
+            await asyncio.shield(opened.transactions.catch_up(raft_index))
+
+    # ---- loads
+
+    async def fetch(self, opened: OpenDatabase, ids: list[str]) -> tuple[list[Fetched], str, int, int]:
+        """Return the first of some documents, the instance's id, its last etag at that time, and a raft index."""
+        instance = instance_of(opened)
+        if instance.is_strong:
+            await instance.wait_for_batches(ids)
+
+        @with_our_errors
+        def read() -> tuple[list[Fetched], int]:
+            with closing(opened.database.snapshot()) as snapshot:
+                return read_documents(snapshot, ids, True), snapshot.counts()[2]
+
+        documents, etag = await _read(opened, ids, read)
+        return documents, opened.database.id, etag, self._applied_index(opened)
+
+    async def confirm_fetch(
+        self, opened: OpenDatabase, ids: list[str], instance_id: str, etag: int, raft_index: int
+    ) -> bool:
+        """Return whether some documents are unchanged since an etag, after the batches that lock them now."""
+        await self._apply_until(opened, raft_index)
+        await instance_of(opened).wait_for_batches(ids)
+        database = opened.database
+        return instance_id == database.id and await _read(opened, ids, partial(_are_unchanged, database, ids, etag))
+
+    async def hold_cut(self, opened: OpenDatabase, orders: Items) -> Streamed:
+        """Take part in a cut, and return the id of this shard's snapshot with a lease on it."""
+        id = self._rand.random_bytes(16)
+
+        def hold(raft_index: int) -> None:
+            self._snapshots[id] = (opened.database, opened.database.snapshot())
+
+        try:
+            await take_at_cut(opened, self._state, orders, hold)
+        except BaseException:
+            self._release(id)
+            raise
+        return Streamed(id, Lease(partial(self._release, id)))
+
+    async def fetch_at_cut(self, opened: OpenDatabase, id: bytes, ids: list[str]) -> list[Fetched]:
+        if id not in self._snapshots:
+            raise DatabaseClosed("the connection on which the load began has ended")
+        database, held = self._snapshots[id]
+        snapshot = with_our_errors(database.snapshot)(held)  # The lease may end during the read.
+
+        @with_our_errors
+        def read() -> list[Fetched]:
+            with closing(snapshot):
+                return read_documents(snapshot, ids, True)
+
+        return await _read(opened, ids, read)
+
+    def _release(self, id: bytes) -> None:
+        if id in self._snapshots:
+            _, snapshot = self._snapshots.pop(id)
+            snapshot.close()
+
+
+def instance_of(opened: OpenDatabase) -> ShardInstance:
+    if opened.shard.instance is None:
+        raise ShardMoved(f"database '{opened.name}' is not sharded any more")
+    return opened.shard.instance
+
+
+async def _find_changing(
+    opened: OpenDatabase, collection_keys: list[bytes], own_name: bytes | None
+) -> list[PendingBatch]:
+    instance = instance_of(opened)
+    batches = [batch for batch in instance.pending_batches() if not own_name or batch.name != own_name]
+    return await instance.read_in_thread(find_changing, opened.database, batches, collection_keys) if batches else []
+
+
+async def _read(opened: OpenDatabase, ids: Sequence[str], read: Callable[[], T]) -> T:
+    if len(ids) > limits.LOOP_ITEMS_MAX or opened.database.cold_reads.are_likely:
+        return await instance_of(opened).read_in_thread(read)
+    return read()
+
+
+@with_our_errors
+def _are_unchanged(database: Database, ids: Sequence[str], etag: int) -> bool:
+    """Return whether no document has been put or deleted after an etag. A purged tombstone might be of any."""
+    with closing(database.snapshot()) as snapshot:
+        if snapshot.counts()[2] == etag:
+            return True
+        items = map(snapshot.newest, filter(can_be_stored, ids))
+        return all(item is None or item.etag <= etag for item in items) and database.position(LAST_PURGED) <= etag

@@ -1,0 +1,97 @@
+"""Gives a transaction precedence in all shards of a database (`documents/precedence.py`).
+
+A write waits at the instance that takes its request, before it has any lock. Any shard may take any write, so each gets
+the whole footprint. They get it in the order of their numbers, so that two transactions cannot wait for each other.
+
+The id of such a precedence is a name and then, after spaces, the stamps of the shards from before the attempt began.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.guards import PrecedenceRequest
+from pynori.errors import PynoriError
+from pynori.queries.pipeline.held import stamp_of
+from pynori.queries.serializable import footprints_of
+from pynori.runtime.system.rand import Rand
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.calls import Needs, ShardCalls
+from pynori.server.sharding.isolation import instance_of
+from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.strong.calls import PATIENCE_S
+
+_GIVE_CALL: Final = "give precedence"
+_END_CALL: Final = "end precedence"
+_STAMP_CALL: Final = "stamp"
+
+
+async def take(shards: Shards, rand: Rand, wanted: PrecedenceRequest) -> str:
+    """Return the id of a new precedence. Shards that are unavailable are left out, since they take no writes."""
+    name = rand.random_bytes(16).hex()
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + min(wanted.wait_ms, limits.PRECEDENCE_MS_MAX) / 1_000
+
+    async def give(instance: Instance) -> str:
+        wait_s = max(0.0, deadline - loop.time())
+        return str(await shards.network.send(instance, _GIVE_CALL, (name, wanted, wait_s)))
+
+    try:
+        for shard in shards.map.shards:
+            with suppress(PynoriError):
+                instance, leader = await shards.reach(shard, give, writes=False)
+                if leader not in ("", instance.node):  # It gets the requests that name the shard.
+                    await give(Instance.of(shard, leader))
+        stamps = await together(_read_stamp(shards, shard) for shard in shards.map.shards)
+    except BaseException:
+        await end(shards, name)
+        raise
+    return " ".join([name, *filter(None, stamps)])
+
+
+async def _read_stamp(shards: Shards, shard: Shard) -> str:
+    with suppress(PynoriError):
+        return str(await shards.call(shard, _STAMP_CALL))
+    return ""
+
+
+async def end(shards: Shards, id: str) -> None:
+    """End a precedence. Where that fails, it expires."""
+    name, _, _ = id.partition(" ")
+
+    async def end_at(instance: Instance) -> None:
+        with suppress(PynoriError, TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                await shards.network.send(instance, _END_CALL, (name,))
+
+    with suppress(PynoriError):
+        instances = [Instance.of(shard, node) for shard in shards.map.shards for node in shard.members]
+        await together(end_at(instance) for instance in instances if shards.network.is_reachable(instance.node))
+
+
+async def _serve_give(opened: OpenDatabase, name: str, sent: Any, wait_s: float) -> str:
+    """Enter the queue, and wait for it and for the writes that have passed it. Return the tag of the leader, if any."""
+    wanted = msgspec.convert(sent, PrecedenceRequest)
+    instance = instance_of(opened)
+    queue = opened.database.precedence
+    reads, writes = await instance.read_in_thread(footprints_of, queue, wanted)
+    entry = queue.enter(reads, writes, wanted.duration_ms, name)
+    try:
+        await queue.wait(entry, wait_s * 1_000)
+        await instance.finish_writes(PATIENCE_S)
+    except BaseException:
+        queue.leave(entry)
+        raise
+    return "" if opened.strong is None else opened.strong.leader_tag
+
+
+def register(calls: ShardCalls) -> None:
+    calls.register(_GIVE_CALL, _serve_give, Needs.ADMITTED)
+    calls.register(_END_CALL, lambda opened, name: opened.database.precedence.end(name), Needs.OPEN)
+    calls.register(_STAMP_CALL, lambda opened: stamp_of(opened.database, opened.database.last_etag))
