@@ -27,8 +27,8 @@ def spoil_and_repair(db) -> int:
     return report["Repaired"]
 
 
-@pytest.mark.parametrize(("factor", "settings"), [(1, {}), (2, EVENTUAL), (2, {})], ids=["one", "eventual", "strong"])
-def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql, factor, settings):
+@pytest.mark.parametrize("factor", [1, 2])
+def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql, factor):
     with cluster.database(3, factor) as db:
         target = Target(db.url, db.name, postgresql)
         target.sql("create table orders (id int primary key, total int)")
@@ -41,8 +41,8 @@ def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql,
     wait_until(lambda: not target.slots())
 
 
-@pytest.mark.parametrize("factor", [1, 2])
-def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor):
+@pytest.mark.parametrize(("factor", "settings"), [(1, {}), (2, EVENTUAL), (2, {})], ids=["one", "eventual", "strong"])
+def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor, settings):
     with cluster.database(factor=factor, Settings=settings) as db:
         target = Target(db.url, db.name, postgresql)
         target.sql("create table orders (id int primary key, total int)")

@@ -43,7 +43,9 @@ function Convert({ database, status }: { database: string; status: Status }) {
     >
       <p>{MEANINGS[mode]}</p>
       {!cancels && <p class="quiet">The database stays in use, but its writes wait during the last step.</p>}
-      {!cancels && status.Shards && <p class="quiet">Each shard is copied into a new one, so its nodes need room for both.</p>}
+      {!cancels && status.Shards && (
+        <p class="quiet">Each shard is copied into a new one, so its nodes need room for both.</p>
+      )}
     </Action>
   );
 }
@@ -90,7 +92,11 @@ export function Consistency({ database }: { database: string }) {
           {status.Voters?.join(", ")}.
         </p>
       )}
-      {status.HasMajority === false && <p class="error">{stopped ? `Shard ${stopped.join(", ")}` : "The database"} has no majority, and refuses requests.</p>}
+      {status.HasMajority === false && (
+        <p class="error">
+          {stopped ? `Shard ${stopped.join(", ")}` : "The database"} has no majority, and refuses requests.
+        </p>
+      )}
       {status.IsConverting && (
         <p class="note">
           It is being converted to {status.Wanted.toLowerCase()} consistency
@@ -98,9 +104,11 @@ export function Consistency({ database }: { database: string }) {
         </p>
       )}
       {status.Consistency === "Strong" && !status.Shards && <Voters status={status} />}
-      {!database.includes("$") && <div>
-        <Convert database={database} status={status} />
-      </div>}
+      {!database.includes("$") && (
+        <div>
+          <Convert database={database} status={status} />
+        </div>
+      )}
     </section>
   );
 }
