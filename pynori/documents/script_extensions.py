@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import msgspec
+from pynori_core.base import xxh3_64_of
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.attachments import copy_attachment, delete_attachment, find_attachment
@@ -78,6 +79,20 @@ ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
     "incrementSeries": _increment,
     "deleteSeries": _delete,
 }
+
+
+def digest_of_rows(snapshot: DocumentSnapshot, id: str, kind: int) -> int:
+    """Return a hash of the versions of a document's rows of one kind, which is the same on all members of a shard."""
+    rows = snapshot.extensions(kind, id, bodies=False)
+    return xxh3_64_of(msgspec.msgpack.encode([(row.name, row.change_vector) for row in rows]))
+
+
+def _answer_with_digest(snapshot: DocumentSnapshot, id: str, kind: int, topic: str, *values: Any) -> tuple[Any, int]:
+    return ANSWERS[topic](snapshot, id, *values), digest_of_rows(snapshot, id, kind)
+
+
+WITH_DIGEST = "withDigest"
+SHARD_ANSWERS: Answers = {**ANSWERS, WITH_DIGEST: _answer_with_digest}  # for the questions of other shards
 
 
 @with_our_errors

@@ -21,13 +21,18 @@ from pynori_core.writer import add_extension_check
 from pynori.documents.counters import CounterAction, counter_command, operations_of
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.patch import DeleteCommand
-from pynori.documents.script_extensions import ANSWERS, answer
+from pynori.documents.script_extensions import ANSWERS, WITH_DIGEST, answer
 from pynori.documents.view import PreparedDatabase, PreparedView, key
 from pynori.js.bridge import QUESTION
 from pynori.text.filters import lower
 
 UNWRITTEN_MARK = b'"\\u0001unwritten":true'  # UNWRITTEN of prelude.js
-_KINDS_BY_TOPIC: Final = {"counterRaw": Kind.COUNTER, "seriesEntries": Kind.SEGMENT, "seriesExtent": Kind.SEGMENT}
+_KINDS_BY_TOPIC: Final = {
+    "counter": Kind.COUNTER,
+    "counterRaw": Kind.COUNTER,
+    "seriesEntries": Kind.SEGMENT,
+    "seriesExtent": Kind.SEGMENT,
+}
 
 
 class ReadCheck(NamedTuple):
@@ -35,7 +40,7 @@ class ReadCheck(NamedTuple):
 
     id: str
     kind: Kind
-    etag: int
+    etag: int  # or, for a document of another shard, the digest of the rows
 
     def add(self, batch: Batch) -> None:
         add_extension_check(batch, self.id, self.kind, self.etag)
@@ -72,21 +77,27 @@ class ScriptReads:
     def _stored(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
         """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""
         self._view.note_stored_read(id)
-        if topic in _KINDS_BY_TOPIC and self._view.find_for_script(id) is not None:
-            self._view.extension_reads.setdefault((id, _KINDS_BY_TOPIC[topic]), _last_etag(snapshot))
-        return self._read(topic, snapshot, id, *values)
+        result, version = self._read(topic, snapshot, id, *values)
+        if topic in _KINDS_BY_TOPIC and version is not None and self._view.find_for_script(id) is not None:
+            self._view.extension_reads.setdefault((id, _KINDS_BY_TOPIC[topic]), version)
+        return result
 
-    def _read(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+    def _read(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> tuple[Any, int | None]:
+        """Return a result, and what a `ReadCheck` for it expects, if that is known."""
         foreign = self._view.foreign
         if foreign is None or foreign.holds(id):
-            return ANSWERS[topic](snapshot, id, *values)
-        return foreign.ask(topic, id, *values)
+            return ANSWERS[topic](snapshot, id, *values), _last_etag(snapshot)
+        if not foreign.are_checked or topic not in _KINDS_BY_TOPIC:
+            return foreign.ask(topic, id, *values), None
+        result, digest = foreign.ask(WITH_DIGEST, id, _KINDS_BY_TOPIC[topic], topic, *values) or (None, None)
+        return result, digest
 
     def _counter(self, snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
         """Return a counter's value, including the changes that are prepared but not written."""
         if self._view.find_for_script(id) is None:
             return None
-        value: int | None = self._read("counter", snapshot, id, name)
+        value: int | None
+        value, version = self._read("counter", snapshot, id, name)
         if self._view.foreign is not None and self._view.foreign.is_lacking:
             return value  # the script runs again, so this value must not become a guard
         for command in self._view.extensions_of(id):
@@ -95,7 +106,8 @@ class ScriptReads:
             elif command.kind is Kind.COUNTER:
                 value = _value_after(command, lower(name), value)
         self._view.seen_counters.setdefault(key(id), {}).setdefault(lower(name), value)
-        self._view.counter_reads.setdefault(id, _last_etag(snapshot))
+        if version is not None:
+            self._view.counter_reads.setdefault(id, version)
         return value
 
 

@@ -30,7 +30,7 @@ from pynori.documents.database import Database
 from pynori.documents.locks import Lock
 from pynori.documents.numbers import has_prefix
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
-from pynori.documents.script_extensions import answer
+from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
@@ -351,7 +351,7 @@ class ShardInstance(ABC):
 
     def serve_question(self, question: str) -> bytes:
         with closing(self._database.snapshot()) as snapshot:
-            return answer(snapshot, question)
+            return answer(snapshot, question, SHARD_ANSWERS)
 
     def serve_has_prefix(self, prefix: str, matches: str = "", start: int = 0) -> bool:
         has_conflicts = bool(self._database.conflict_count)  # A listing omits them.

@@ -60,6 +60,6 @@ def test_the_agreed_notes_of_format_1():
 
 def test_a_lock_of_format_1():
     lock = (FOLDER / "agreed-lock-1.bin").read_bytes()
-    assert lock == encode_lock([b"orders/2", b"orders/1"], [b"drafts/"], [b"orders"], [b"users"])
+    assert lock == encode_lock([b"orders/2", b"orders/1"], [b"drafts/"])
     keys = [b"orders/1", b"orders/2", b"drafts/7", b"orders/", b"orders/10", b"drafts", b"users"]
     assert [key for key in keys if lock_has_any(lock, [key])] == keys[:3]

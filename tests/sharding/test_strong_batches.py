@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from pynori_core.documents import Batch
 
+from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.errors import ConcurrencyError, Overloaded
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import notes
@@ -182,3 +183,20 @@ def test_requests_leave_a_frozen_member_within_seconds(cluster, accounts):
     assert balances(db, payee) == [0]
     db.store({payer: {"Balance": 70}, payee: {"Balance": 30}})
     assert cluster.time.now - began < 6
+
+
+def test_a_script_runs_again_if_a_counter_that_it_has_read_on_another_shard_changes(cluster, accounts):
+    db, payer, payee = accounts
+    increment = {"Type": "PATCH", "Id": payee, "Patch": {"Script": "incrementCounter(this, 'visits', 1)"}}
+    db.save(increment)
+
+    async def patch():
+        command = PatchCommand(payer, PatchScript(f"this.Balance = counter('{payee}', 'visits')"))
+        await cluster.nodes[B].find(f"{NAME}$0").database.prepare([command])
+
+    with stopping_before(cluster, Coordinator, "write") as released:
+        patching = cluster.nodes[B].run("patch", patch())
+    db.save(increment)
+    released.append(True)
+    advance_until(cluster, patching.done)
+    assert balances(db, payer) == [2]

@@ -1,6 +1,5 @@
 """The writer refuses exactly the batches and locks that meet a stored lock, on whichever member they run."""
 
-import json
 import random
 from dataclasses import dataclass
 
@@ -11,40 +10,24 @@ from pynori_core.writer import SHARD_LOCKS, blocking_lock, copy_batch, encode_lo
 from pynori.documents.trial import try_batch
 from pynori.errors import Overloaded
 
-STORED = {b"a/1": b"apples", b"a/10": b"apples", b"a/2": b"pears", b"b/1": b"pears"}
-KEYS = [*STORED, b"b/2", b"c"]
+KEYS = [b"a/1", b"a/10", b"a/2", b"b/1", b"b/2", b"c"]
 PREFIXES = [b"a/", b"a/1", b"b/", b"d/"]
-COLLECTIONS = [b"apples", b"pears", b"plums"]
 
 
 @dataclass
 class Footprint:
     keys: list
     prefixes: list
-    written: list
-    guarded: list
 
     @classmethod
     def draw(cls, chance):
-        def some(choices, share):
-            return [choice for choice in choices if chance.random() < share]
+        return cls(chance.sample(KEYS, chance.randrange(4)), chance.sample(PREFIXES, chance.choice((0, 0, 1, 2))))
 
-        return cls(some(KEYS, 0.25), some(PREFIXES, 0.08), some(COLLECTIONS, 0.2), some([*COLLECTIONS, b""], 0.1))
-
-    def is_changed_by(self, other):
-        if set(self.keys) & set(other.keys) or (self.guarded and other.prefixes):
-            return True
-        if any(name.startswith(tuple(self.prefixes)) for name in other.keys + other.prefixes):
-            return True
-        collections = {*other.written, *(STORED[key] for key in other.keys if key in STORED)}
-        return bool(collections) and not {b"", *collections}.isdisjoint(self.guarded)
+    def covers_part_of(self, other):
+        return any(name.startswith(tuple(self.prefixes)) for name in other.keys + other.prefixes)
 
     def meets(self, other):
-        return self.is_changed_by(other) or other.is_changed_by(self)
-
-
-def body_in(collection):
-    return json.dumps({"@metadata": {"@collection": collection.decode()}}).encode()
+        return bool(set(self.keys) & set(other.keys)) or self.covers_part_of(other) or other.covers_part_of(self)
 
 
 def taking(name, body):
@@ -56,22 +39,21 @@ def taking(name, body):
 def draw_batch(chance):
     """Return a batch and its footprint."""
     batch = Batch()
-    match chance.choice(("lock", "lock", "put", "delete", "prefix")):
+    match chance.choice(("lock", "lock", "put", "check", "prefix")):
         case "lock":
             footprint = Footprint.draw(chance)
             return taking(b"wanted", encode_lock(**vars(footprint))), footprint
         case "put":
             key = chance.choice(KEYS)
-            collection = STORED.get(key, chance.choice(COLLECTIONS))
-            batch.put(key.decode().upper(), body_in(collection), None)
-            return batch, Footprint([key], [], [collection], [])
-        case "delete":
-            key = chance.choice(list(STORED))
-            batch.delete(key.decode(), None)
-            return batch, Footprint([key], [], [], [])
+            batch.put(key.decode().upper(), b"{}", None)
+            return batch, Footprint([key], [])
+        case "check":
+            key = chance.choice(KEYS)
+            batch.check(key.decode(), "")
+            return batch, Footprint([key], [])
     prefix = chance.choice(PREFIXES)
     batch.delete_prefix(prefix.decode().upper())
-    return batch, Footprint([], [prefix], [], [])
+    return batch, Footprint([], [prefix])
 
 
 async def blocker_of(database, batch):
@@ -87,8 +69,6 @@ def test_conflicts_are_those_of_a_model(run):
     chance = random.Random(1)
 
     async def steps(group):
-        for key, collection in STORED.items():
-            await group[0].database.put(key.decode(), body_in(collection))
         for _ in range(40):
             held = Footprint.draw(chance)
             await chance.choice(group).database.submit(taking(b"held", encode_lock(**vars(held))))

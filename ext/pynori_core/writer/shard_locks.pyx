@@ -4,8 +4,7 @@
 agreed note (`agreed_notes.pyx`), so this holds on whichever member a write runs. pynori/sharding/PROTOCOL.md has the
 format.
 
-A lock has four sorted lists: the keys of its documents and contents, the prefixes that it deletes, the collections
-into which it puts documents, and the collections that it *guards* against any change. The empty name guards them all.
+A lock has two sorted lists: the keys of its documents and contents, and the prefixes that it deletes.
 A *closure* is a lock that is taken whatever others there are, and after which no other can be taken.
 """
 
@@ -15,9 +14,8 @@ from libc.string cimport memcmp, memcpy, strlen
 
 from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, error_set, min64, output_append
 from pynori_core.documents cimport (
-    BUCKET_ALL, BUCKET_LOCAL, COMMAND_CHECK, COMMAND_EXTEND, ID_KEY_SIZE_MAX, ITEM_CONTENT, ITEM_NOTE, Batch, Command,
-    CommandFailure, ExtensionOrder, ExtensionWalk, collection_find, command_bucket, command_decode, extension_next,
-    extension_walk, key_order,
+    BUCKET_ALL, BUCKET_LOCAL, COMMAND_EXTEND, ITEM_CONTENT, ITEM_NOTE, Batch, Command, CommandFailure, ExtensionOrder,
+    ExtensionWalk, command_bucket, command_decode, extension_next, extension_walk, key_order,
 )
 
 cdef const char* LOCKS_ID = "agreed/locks"
@@ -27,13 +25,11 @@ SHARD_LOCKS = LOCKS_ID.decode()
 cdef enum LockList:
     LOCK_KEYS
     LOCK_PREFIXES
-    LOCK_WRITTEN
-    LOCK_GUARDED
     LOCK_LIST_COUNT
 
 cdef packed struct LockHeader:         # followed by the offset of each entry and of their end (u32), and the entries
     uint32_t is_closure
-    uint32_t starts[5]                 # the number of each list's first entry, and the count of all
+    uint32_t starts[3]                 # the number of each list's first entry, and the count of all
 
 cdef struct ShardLock:
     LockHeader header
@@ -104,59 +100,20 @@ cdef bint lock_has_key(const ShardLock* lock, Span key) noexcept nogil:
 
 
 cdef bint lock_meets_prefix(const ShardLock* lock, Span prefix) noexcept nogil:
-    if lock_start(lock, LOCK_GUARDED) != lock_end(lock, LOCK_GUARDED) or lock_has_key(lock, prefix):
+    if lock_has_key(lock, prefix):
         return True
     return lock_lists(lock, LOCK_KEYS, prefix, True) or lock_lists(lock, LOCK_PREFIXES, prefix, True)
 
 
-cdef bint lock_guards(const ShardLock* lock, Span collection_key) noexcept nogil:
-    cdef Span everything = Span(lock.entries.data, 0)
-    if lock_lists(lock, LOCK_GUARDED, everything, False):
-        return True
-    return collection_key.size != 0 and lock_lists(lock, LOCK_GUARDED, collection_key, False)
-
-
-cdef int refuse_guarded_document(Writer* writer, const ShardLock* lock, Span key) noexcept nogil:
-    """Return E_BUSY if a stored document is in a collection that a lock guards."""
-    cdef Subject subject
-    cdef Span guarded
-    cdef uint32_t collection = 0
+cdef bint locks_overlap(const ShardLock* lock, const ShardLock* other) noexcept nogil:
     cdef size_t number
-    if lock_start(lock, LOCK_GUARDED) == lock_end(lock, LOCK_GUARDED) or not 0 < key.size <= ID_KEY_SIZE_MAX:
-        return OK
-    subject_begin(writer, &subject, key.data, key.size, key.data, key.size)
-    cdef int code = subject_find(writer, &subject)
-    if code != OK or not (subject.exists or subject.conflicted):
-        return code
-    for number in range(lock_start(lock, LOCK_GUARDED), lock_end(lock, LOCK_GUARDED)):
-        guarded = lock_entry(lock, number)
-        if subject.conflicted or not 0 < guarded.size <= ID_KEY_SIZE_MAX:
-            return E_BUSY
-        code = collection_find(&writer.tables, guarded.data, guarded.size, &collection)
-        if code == OK and collection == subject.cover.collection:
-            return E_BUSY
-        if code not in (OK, E_NOT_FOUND):
-            return code
-    return OK
-
-
-cdef int refuse_changes_of(Writer* writer, const ShardLock* lock, const ShardLock* other) noexcept nogil:
-    """Return E_BUSY if the holder of `other` may change what `lock` covers."""
-    cdef size_t number
-    cdef Span key
-    cdef int code
     for number in range(lock_start(other, LOCK_KEYS), lock_end(other, LOCK_KEYS)):
-        key = lock_entry(other, number)
-        code = E_BUSY if lock_has_key(lock, key) else refuse_guarded_document(writer, lock, key)
-        if code != OK:
-            return code
+        if lock_has_key(lock, lock_entry(other, number)):
+            return True
     for number in range(lock_start(other, LOCK_PREFIXES), lock_end(other, LOCK_PREFIXES)):
         if lock_meets_prefix(lock, lock_entry(other, number)):
-            return E_BUSY
-    for number in range(lock_start(other, LOCK_WRITTEN), lock_end(other, LOCK_WRITTEN)):
-        if lock_guards(lock, lock_entry(other, number)):
-            return E_BUSY
-    return OK
+            return True
+    return False
 
 
 cdef bint is_lock_command(const Command* command, NoteOrder* order) noexcept nogil:
@@ -165,34 +122,20 @@ cdef bint is_lock_command(const Command* command, NoteOrder* order) noexcept nog
     return memcmp(command.key, LOCKS_ID, strlen(LOCKS_ID)) == 0 and note_order_decode(command, order)
 
 
-cdef int refuse_local_command(Writer* writer, const ShardLock* lock, const Command* command) noexcept nogil:
-    """Return E_BUSY if a command changes a locked content, or takes a lock that cannot stand beside this one."""
-    cdef NoteOrder order
-    cdef ShardLock wanted
-    if command.header.kind == COMMAND_EXTEND and (<const ExtensionOrder*>command.body).kind == ITEM_CONTENT:
-        return E_BUSY if lock_lists(lock, LOCK_KEYS, Span(command.key, command.header.key_size), False) else OK
-    if not is_lock_command(command, &order) or not lock_decode(order.body, &wanted) or wanted.header.is_closure:
-        return OK
-    if lock.header.is_closure:
-        return E_BUSY
-    return refuse_changes_of(writer, lock, &wanted) or refuse_changes_of(writer, &wanted, lock)
-
-
-cdef int refuse_command(Writer* writer, const ShardLock* lock, const Command* command) noexcept nogil:
-    """Return E_BUSY if a lock forbids a command."""
+cdef bint lock_forbids(const ShardLock* lock, const Command* command) noexcept nogil:
     cdef Span key = Span(command.key, command.header.key_size)
     cdef int bucket = command_bucket(command)
-    if bucket == BUCKET_LOCAL:
-        return refuse_local_command(writer, lock, command)
+    cdef NoteOrder order
+    cdef ShardLock wanted
     if bucket == BUCKET_ALL:
-        return E_BUSY if lock_meets_prefix(lock, Span(command.body, command.header.body_size)) else OK
-    if lock_has_key(lock, key):
-        return E_BUSY
-    if command.header.kind == COMMAND_CHECK:
-        return OK
-    if lock_guards(lock, Span(command.collection_key, command.header.collection_key_size)):
-        return E_BUSY
-    return OK if command.header.make_id else refuse_guarded_document(writer, lock, key)
+        return lock_meets_prefix(lock, Span(command.body, command.header.body_size))
+    if bucket != BUCKET_LOCAL:
+        return lock_has_key(lock, key)
+    if command.header.kind == COMMAND_EXTEND and (<const ExtensionOrder*>command.body).kind == ITEM_CONTENT:
+        return lock_lists(lock, LOCK_KEYS, key, False)
+    if not is_lock_command(command, &order) or not lock_decode(order.body, &wanted) or wanted.header.is_closure:
+        return False
+    return lock.header.is_closure or locks_overlap(lock, &wanted)
 
 
 cdef bint releases_lock(const uint8_t* commands, size_t size) noexcept nogil:
@@ -221,7 +164,7 @@ cdef int refuse_locked(Writer* writer, const uint8_t* commands, size_t size, Com
         while code == OK and offset < size:
             command_decode(commands + offset, &command)
             offset += command.header.size
-            code = refuse_command(writer, &lock, &command)
+            code = E_BUSY if lock_forbids(&lock, &command) else OK
         code = code or extension_next(&walk)
     if code == E_BUSY:
         failure.code = code
@@ -236,14 +179,14 @@ def blocking_lock(error) -> bytes:
     return text.removeprefix(beginning) if text.startswith(beginning) else b""
 
 
-def encode_lock(keys=(), prefixes=(), written=(), guarded=(), bint is_closure=False) -> bytes:
+def encode_lock(keys=(), prefixes=(), bint is_closure=False) -> bytes:
     """Return the body of a lock's note."""
     cdef LockHeader header
     cdef list entries = []
     cdef uint32_t offset = 0
     header.is_closure = is_closure
     header.starts[0] = 0
-    for position, listed in enumerate((keys, prefixes, written, guarded), 1):
+    for position, listed in enumerate((keys, prefixes), 1):
         entries += sorted(listed)
         header.starts[position] = len(entries)
     cdef bytearray offsets = bytearray(sizeof(uint32_t))

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import Applied, Batch, CommandResult, key_of, stays_within
-from pynori_core.writer import blocking_lock, copy_batch, encode_lock
+from pynori_core.writer import blocking_lock, copy_batch, encode_lock, has_extension_checks
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard, State
@@ -163,7 +163,10 @@ class StrongShard(ShardInstance):
         if self._is_closed:
             self._refuse_if_leaving()
         split = self._split(batch)
-        if not split.own and len(split.foreign) == 1:
+        if has_extension_checks(batch):  # Another shard compares those only under a lock.
+            if not self._can_be_home:
+                raise Replaced
+        elif not split.own and len(split.foreign) == 1:
             return await self._write_elsewhere(batch, split)
         if not self._can_be_home:
             return await self._hand_on(batch, split)

@@ -28,6 +28,7 @@ from pynori.errors import Overloaded, with_our_errors
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
 from pynori.sharding.parts import Part, records_of
+from pynori.sharding.strong.extension_checks import confirm_extensions
 from pynori.sharding.strong.notes import (
     DECISIONS,
     GENERATION,
@@ -95,6 +96,7 @@ class Participant:
                 await taken
 
         await self._notes.past_locks(take_and_try, deadline)
+        await gil.run(part.is_large, partial(confirm_extensions, self._database, part))
         return self._database.next_timestamp()
 
     async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
@@ -147,7 +149,7 @@ def _taking_of(id: bytes, intent: Intent, batch: Batch, further_keys: Iterable[b
     if intent.part is None and changes is not None:
         intent = msgspec.structs.replace(intent, changes={name: sorted(changes[name]) for name in changes})
     taking = Batch()
-    write_agreed_note(taking, LOCKS, id, encode_lock(keys, prefixes, written=changes or ()))
+    write_agreed_note(taking, LOCKS, id, encode_lock(keys, prefixes))
     write_agreed_note(taking, INTENTS, id, msgspec.msgpack.encode(intent))
     return taking
 
