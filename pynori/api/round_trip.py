@@ -147,6 +147,22 @@ class RowTarget:
             members = self._with_fields(members, {name: changes[name] for name in changes if name in self._fields})
         return body_of(members | {METADATA: self._metadata}, self.stored.collection)
 
+    def body_with_defaults(self, row: Row) -> bytes | None:
+        """Return the JSON that stores the defaults which a row's filled cells show, or None if there are none."""
+        current = self._model.current(self.members)
+        added: Members = {}
+        for column, cell in row.items():
+            root, *inner = self._path_of(column)
+            holder = added.get(root, current.get(root))
+            if root not in self._fields or is_same_cell(cell, None) or text_at(holder, inner) is not None:
+                continue
+            if (text := self.text_of(column)) is not None:
+                added[root] = json_of(with_value_at(holder or self._shown[root], inner, text, column))
+        if not added:
+            return None
+        members = self._model.rewrite(self.members, lambda members: members | added)
+        return body_of(members | {METADATA: self._metadata}, self.stored.collection)
+
     def _by_property(self, changes: Row) -> Row:
         """Turn the new values of columns into those of top-level properties. Raises InvalidArgument."""
         paths = {column: self._path_of(column) for column in changes}

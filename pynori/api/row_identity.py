@@ -6,6 +6,7 @@ import weakref
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from pynori.api.bulk import key_in
 from pynori.api.cells import Row
 from pynori.api.documents import Documents
 from pynori.api.models import Key
@@ -37,6 +38,14 @@ def check_own_id(documents: Documents[Any], column: str, key: Key, row: Row) -> 
             f"the column '{column}' does not have the ids of the original: it has {key!r:.60} for the document "
             f"'{own_id}'. Pass id='{own_column}'."
         )
+
+
+def check_own_ids(documents: Documents[Any], rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield the rows. Raise InvalidArgument if the column `id` is only a field, and `@id` names another document."""
+    for row in rows:
+        if row.get("id") is not None:
+            check_own_id(documents, "id", key_in("id", row, None), row)
+        yield row
 
 
 def aliased_columns(rql: str) -> set[str]:

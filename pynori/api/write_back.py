@@ -33,7 +33,14 @@ from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
-from pynori.api.row_identity import WrittenColumns, aliased_columns, check_own_id, refuse_duplicates, written_from
+from pynori.api.row_identity import (
+    WrittenColumns,
+    aliased_columns,
+    check_own_id,
+    check_own_ids,
+    refuse_duplicates,
+    written_from,
+)
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
@@ -57,7 +64,10 @@ def put_table(
     fields = (field for shape in documents.model.shapes for field in shape.fields)
     vectors = {field.name for field in fields if id is None and shapes.is_vector(field.kind)}
     with closing(rows_of(table, vectors)) as stream:  # An open stream blocks DuckDB's connection.
-        rows = stream if columns is None else _select(stream, list(columns) if id is None else [id, *columns])
+        rows: Iterator[Row] = stream
+        if columns is not None:
+            rows = check_own_ids(documents, rows) if id == "id" else rows
+            rows = _select(rows, list(columns) if id is None else [id, *columns])
         if id is None:
             new_rows = NewRows(documents.model.kind, table)
             values = map(new_rows.restore, rows) if new_rows.is_needed else rows
@@ -351,7 +361,12 @@ class WriteBack(BulkPut):
                         f"the edited column '{name}' is an alias in the query. Select the field under its own name, "
                         f"or pass overwrite=True to write the field '{name}'."
                     )
-        return target.body_with(target.members, changes) if changes else None
+        body = target.body_with(target.members, changes) if changes else None
+        if original is not None or not self._documents.model.shapes:
+            return body
+        if body is not None:
+            target = target.for_version(ReceivedDocument.written(stored, body))
+        return target.body_with_defaults(cells) or body
 
 
 def _refuse_moved_json(original: Original, read: Row, edited: Row) -> None:

@@ -329,3 +329,21 @@ def test_an_edit_that_makes_two_cells_equal_keeps_the_unchanged_parts(memory):
     results = rows.query()
     rows.put_many(pl.DataFrame(results).with_columns(pl.col("v").struct.with_fields(n=2)), id="id", original=results)
     assert exact_documents(memory, ids[:1]) == [{"v": {"p": LONG, "n": 2}}]
+
+
+def test_named_columns_do_not_go_to_the_document_that_a_field_called_id_names(memory):
+    parts = memory.collection("Parts")
+    memory.put("parts/1", {"id": 2, "a": 1})
+    memory.put("parts/2", {"id": 1, "a": 2})
+    with pytest.raises(errors.InvalidArgument, match="id='@id'"):
+        parts.put_many(parts.query("").to_pandas(), id="id", columns=["a"])
+    assert (parts[1]["a"], parts[2]["a"]) == (1, 2)
+
+
+def test_named_columns_store_values_that_equal_defaults(memory):
+    place = make_dataclass("Place", [("city", str, "Ulm"), ("floor", int, 0)])
+    member = make_dataclass("Member", [("home", place), ("plan", str, "free"), ("age", int, 0)])
+    memory.put("members/1", {"home": {}})
+    frame = pd.DataFrame([{"id": "members/1", "plan": "free", "home.city": "Ulm", "age": 0}])
+    memory.collection(member).put_many(frame, id="id", columns=["plan", "home.city"])
+    assert memory.get("members/1") == {"home": {"city": "Ulm"}, "plan": "free"}
