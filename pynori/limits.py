@@ -828,6 +828,7 @@ CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are rea
 PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
 PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
 MIGRATION_STEP_DOCUMENTS: Final = 1_024  # of one transaction of a migration; fewer after a conflict
+MIGRATION_STATE_VALUE_SIZE_BYTES_MAX: Final = 2 * MIB  # of one value of step.state, which each step may rewrite
 MIGRATION_LEASE_MS: Final = 10_000  # without progress, after which a waiting caller takes a migration over
 # How long an update waits for other threads that update the document, before it tries anyway.
 UPDATE_TURN_WAIT_MS: Final = 5_000

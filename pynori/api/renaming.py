@@ -31,7 +31,7 @@ from pynori.api.document import METADATA, Document, body_of, members_of, own_met
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.history import MIGRATIONS, record_id
-from pynori.api.migrations.step import FORMER_COLLECTIONS
+from pynori.api.migrations.puts import FORMER_COLLECTIONS
 from pynori.api.models import DICTS
 from pynori.api.names import folded
 from pynori.api.querying.conditions import AllOf

@@ -133,7 +133,7 @@ def test_values_of_the_state_are_changed_in_place_and_deleted(memory, rows, monk
 
     def change(row, step):
         step.state.setdefault("keys", []).append(row["key"])
-        row["keys"] = step.state["keys"]
+        row["keys"] = list(step.state["keys"])
         if len(row["keys"]) == 2:
             del step.state["keys"]
 
@@ -160,7 +160,8 @@ def test_a_stored_state_is_resumed(memory):
     memory.put("rows/2", {})
 
     def recall(row, step):
-        return {"last": step.state["last"], "is_first": step.is_first(["a", 19.9])}
+        assert step.state["last"] == {2024: (7, Decimal("1.10"))}
+        return {"last": step.state["last"][2024][0], "is_first": step.is_first(["a", 19.9])}
 
     memory.migrate([Migration("recall", "Rows", recall)])
     assert memory.get("rows/2") == {"last": 7, "is_first": False}

@@ -20,6 +20,7 @@ from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
+from pynori.api.migrations.state import Entries
 from pynori.api.migrations.supervision import Supervision
 from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import Change, Workspace, version_of
@@ -77,7 +78,7 @@ class _Overlay(Source):
 
 
 class DryRun:
-    """The rehearsal of one list. Each visit is a step of its own, so one that fails leaves nothing behind."""
+    """The rehearsal of one list. Each visit has its own workspace, so one that fails changes no document."""
 
     def __init__(self, database: Connected) -> None:
         definitions = schemas.stored_definitions(database.backend.operations)
@@ -101,10 +102,12 @@ class DryRun:
             while keys := backlog.peek(limits.MIGRATION_STEP_DOCUMENTS, self._database.backend.batch_size_bytes):
                 with next_transaction():  # This ends a cancelled call.
                     self._overlay.prefetch(keys)
+                state_workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
+                entries = Entries(state_workspace, freezer)
                 with forbid_memory(migration.change):
                     for key in keys:
                         workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                        function = bind(migration.change, workspace, has_step, freezer)
+                        function = bind(migration.change, workspace, has_step, entries)
                         try:
                             Supervision(self._database).run(partial(workspace.visit, key, function))
                             self._validate(workspace)
@@ -114,7 +117,8 @@ class DryRun:
                         else:
                             self._keep(workspace, report)
                             has_marks = workspace.has_marks
-                    freezer.check_unchanged()
+                    entries.save()
+                self._keep(state_workspace, report)
                 backlog.advance(len(keys))
                 report.done_count += len(keys)
                 progress.show(report)

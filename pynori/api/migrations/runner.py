@@ -28,6 +28,7 @@ from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
 from pynori.api.migrations.sources import Backlog, Source
+from pynori.api.migrations.state import Entries
 from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
 from pynori.api.migrations.variables import forbid_memory
@@ -46,13 +47,13 @@ _now_ms = SystemClock().monotonic_ms
 
 
 def bind(
-    change: Callable[..., object], workspace: Workspace, has_step: bool, freezer: Freezer
+    change: Callable[..., object], workspace: Workspace, has_step: bool, entries: Entries
 ) -> Callable[[Document], object]:
     """Return a change as a function of the document alone."""
     if not has_step:
         return change
-    workspace.freezer = freezer
-    return lambda document: change(document, MigrationStep(workspace))
+    workspace.freezer = entries.freezer
+    return lambda document: change(document, MigrationStep(workspace, entries))
 
 
 class _Attempt:
@@ -248,12 +249,13 @@ class Runner:
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
         workspace = attempt.workspace
         workspace.prefetch(keys)
-        function = bind(self._migration.change, workspace, self._has_step, self._freezer)
+        entries = Entries(workspace, self._freezer)
+        function = bind(self._migration.change, workspace, self._has_step, entries)
         visit = partial(attempt.visit, keys, function, self._lease.renewal_due_ms, not self._is_supervised)
         if self._is_supervised:
             with forbid_memory(self._migration.change):
                 attempt.supervision.run(visit)
-                self._freezer.check_unchanged()
+                entries.save()
         else:
             visit()
         if self._documents is not None and self._checks_class:

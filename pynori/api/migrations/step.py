@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
-from pynori.api.document import METADATA, Document, body_of
-from pynori.api.migrations.numbers import decode_with_texts
-from pynori.api.migrations.state import StepState
-from pynori.api.migrations.workspace import EXTENSIONS, Copy, Workspace
+from pynori.api.document import Document, body_of
+from pynori.api.migrations.puts import EXTENSIONS, FORMER_COLLECTIONS, Put
+from pynori.api.migrations.state import Entries, StepState, note_seen
+from pynori.api.migrations.workspace import Copy, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
-
-FORMER_COLLECTIONS: Final = "@former-collections"
-_NOT_COPIED: Final = (*EXTENSIONS, "@flags", FORMER_COLLECTIONS)  # These describe one stored document.
 
 
 class MigrationStep:
@@ -24,24 +21,22 @@ class MigrationStep:
     is not passed to the function afterwards.
     """
 
-    def __init__(self, workspace: Workspace) -> None:
+    def __init__(self, workspace: Workspace, entries: Entries) -> None:
+        self._entries = entries
         self._workspace = workspace
 
     @property
     def state(self) -> StepState:
         """What the migration remembers between documents. It is committed with the step, and removed at the end.
 
-        It supports `[]`, `in`, `del`, `get` and `setdefault`. Keys and values are stored as JSON.
+        It supports `[]`, `in`, `del`, `get`, `pop` and `setdefault`. Values keep their types, and can change in place.
         """
-        return StepState(self._copy_of, self._workspace.state_prefix)
+        return StepState(self._load_entry)
 
     def is_first(self, value: object) -> bool:
         """Return whether the migration passes this value for the first time. Use a tuple for several fields."""
-        seen = StepState(self._copy_of, f"{self._workspace.state_prefix}seen/")
-        if value in seen:
-            return False
-        seen[value] = True
-        return True
+        self._require_visit()
+        return note_seen(self._workspace, value)
 
     def get(self, id: str) -> Document | None:
         """Return a document of any collection, or `None`. Changes to it are stored when the function returns."""
@@ -50,7 +45,9 @@ class MigrationStep:
         return self._workspace.hand_out(self._copy_of(id))
 
     def put(self, id: str, value: Any, *, collection: str | None = None, replace: bool = False) -> str:
-        """Create a document from a copy of a value, and return its id.
+        """Create a document from a value, and return its id.
+
+        Changes to the value are stored until the function returns or puts it again. A document of the step is copied.
 
         Args:
             id: The document id. A number is appended to one that ends with `/`.
@@ -72,13 +69,16 @@ class MigrationStep:
         else:
             collection = copy.collection
         collection = _validate_collection(collection, id)
-        members = model.members(value)
-        model.note_id(None, members, copy.id)
-        fields = decode_with_texts(body_of(members, collection))
-        document = self._workspace.renew(copy)
-        document.metadata |= {name: item for name, item in fields.pop(METADATA).items() if name not in _NOT_COPIED}
-        document.update(fields)
-        _place(document, copy, collection)
+
+        def encode() -> bytes:
+            members = model.members(value)
+            model.note_id(None, members, copy.id)
+            return body_of(members, collection)
+
+        put = Put(value, encode)
+        put.fill(self._workspace.renew(copy))
+        _place(put.document, copy, collection)
+        self._workspace.puts.add(put)
         return copy.id
 
     def delete(self, id: str) -> None:
@@ -124,9 +124,16 @@ class MigrationStep:
         _place(document, target, collection)
         return target.id
 
-    def _copy_of(self, id: str) -> Copy:
+    def _require_visit(self) -> None:
         if not self._workspace.is_visiting:
             raise InvalidArgument("a step can only be used until the migration's function returns")
+
+    def _load_entry(self, key: object) -> dict[object, Any]:
+        self._require_visit()
+        return self._entries.load(key)
+
+    def _copy_of(self, id: str) -> Copy:
+        self._require_visit()
         if not (isinstance(id, str) and is_possible_id(id)):
             raise InvalidArgument(f"expected a full id such as 'users/1', got {id!r:.60}")
         return self._workspace.copy_of(id)

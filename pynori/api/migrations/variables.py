@@ -11,23 +11,25 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cached_property, partial
+from decimal import Decimal
+from functools import cache, cached_property, partial
 from itertools import chain, count, islice
 from operator import length_hint
 from types import FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from pynori.api.migrations.fingerprints import SCALARS
-from pynori.api.migrations.usage import consulted_names, global_names, mentioned_names
+from pynori.api.migrations.usage import changed_results, consulted_names, global_names, makes_container, mentioned_names
 from pynori.errors import InvalidArgument
 from pynori.runtime.threadsafe.cache import LruCache
 
 _VALUES_MAX: Final = 2_000  # of one variable. Beyond them only sizes count, so that a lookup table slows no step down.
 _OBJECTS_MAX: Final = 32  # that are entered among the values of one variable
 _IMPLICIT_METHODS: Final = ("__call__", "__contains__", "__getitem__", "__setitem__", "__next__")
+_CACHED_FUNCTION: Final[type] = type(cache(len))
 _CONTAINERS: Final = (dict, list, tuple, set, deque, bytearray)
 
 Variable = tuple[str, Any, object]  # its name, its value, and the object that has it
@@ -46,8 +48,10 @@ _left_by_discarded_calls = LruCache[_Reading, bool](10_000)
 @contextmanager
 def forbid_memory(function: Callable[..., object]) -> Iterator[None]:
     """Surround calls of a function, and raise InvalidArgument if their results may depend on earlier calls."""
-    before = _Survey(function).read()
-    _refuse({reading for reading in before if _left_by_discarded_calls.get(reading)})
+    survey = _Survey(function)
+    before = survey.read()
+    _refuse(survey.find_changed_caches())
+    _refuse({reading.name for reading in before if _left_by_discarded_calls.get(reading)})
     try:
         yield
     finally:
@@ -57,15 +61,15 @@ def forbid_memory(function: Callable[..., object]) -> Iterator[None]:
         changed = {reading for reading in after - before if reading.name in changed_names}
         for reading in changed:
             _left_by_discarded_calls.put(reading, True)
-    _refuse(changed)
+    _refuse({reading.name for reading in changed})
 
 
-def _refuse(readings: set[_Reading]) -> None:
-    if readings:
+def _refuse(names: set[str]) -> None:
+    if names:
         raise InvalidArgument(
-            f"a migration's function reads and changes the variable '{min(readings).name}', which would be wrong after "
-            "a dry run, a repeated step or a crash. Give the function a second parameter, and use step.state or "
-            "step.is_first(). For a cache, use functools.cache."
+            f"a migration's function reads and changes the variable '{min(names)}', which would be wrong after "
+            "a dry run, a repeated step or a crash. Use step.state or step.is_first(), where step is the function's "
+            "second parameter. For results that nothing changes, use functools.cache."
         )
 
 
@@ -78,6 +82,8 @@ class _Survey:
         self._owners: list[tuple[object, set[str]]] = []  # the program's objects, with the attributes looked up so far
         self._mentioned: set[str] = set(_IMPLICIT_METHODS)
         self._consulted: set[str] = set()
+        self._caches: set[str] = set()  # the names of the functions with `functools.cache`
+        self._changed_results: set[str] = set()
         inner = inspect.unwrap(function.func if isinstance(function, partial) else function)
         self._package = str(getattr(inner, "__module__", "")).partition(".")[0]
 
@@ -86,10 +92,22 @@ class _Survey:
         readings = []
         while self._pending or self._add_attributes():
             name, value, owner = self._pending.pop()
+            if type(value) is _CACHED_FUNCTION:
+                self._note_cache(name, value)
             is_shared = issubclass(type(value), _CONTAINERS) and type(value) is not tuple
             identity = id(value if is_shared else owner)
             readings.append(_Reading(name, identity, self._digest(value)))
         return {reading for reading in readings if reading.name in self._consulted}
+
+    def _note_cache(self, name: str, cached: Any) -> None:
+        function = inspect.unwrap(cached)
+        self._caches.add(name)
+        if type(function) is FunctionType and makes_container(function.__code__):
+            self._changed_results.add(name)
+
+    def find_changed_caches(self) -> set[str]:
+        """Return the names of the cached functions, among those that `read` has met, whose results are changed."""
+        return self._caches & self._changed_results
 
     def _digest(self, root: object) -> int:
         """Return a hash of a value, and note the variables to which it leads."""
@@ -101,7 +119,10 @@ class _Survey:
             if issubclass(kind, SCALARS) or kind is count:
                 summary.append(value if kind in (str, bytes) else repr(value))
                 continue
-            if issubclass(kind, _CONTAINERS):
+            if kind is defaultdict and _is_constant(value.default_factory):
+                default = value.default_factory()  # A lookup adds it, which changes no later lookup.
+                values.append({key: item for key, item in value.items() if not _is_default(item, default)})
+            elif issubclass(kind, _CONTAINERS):
                 summary.append(len(value))
                 items = chain.from_iterable(dict.items(value)) if issubclass(kind, dict) else value
                 values += islice(items, max(0, _VALUES_MAX - len(values)))
@@ -122,6 +143,7 @@ class _Survey:
         if kind is FunctionType and self._is_own(value.__globals__.get("__name__")):
             self._mentioned |= mentioned_names(value.__code__)
             self._consulted |= consulted_names(value.__code__)
+            self._changed_results |= changed_results(value.__code__)
             self._pending += _variables_of(value)
             self._owners.append((value, set()))
         elif kind is partial:
@@ -158,6 +180,22 @@ class _Survey:
             return False
         path = getattr(sys.modules.get(str(module_name)), "__file__", None) or ""
         return package == self._package or "-packages/" not in path
+
+
+def _is_constant(factory: object) -> bool:
+    """Return whether the factory of a defaultdict certainly has no effects, and always gives an equal value."""
+    if type(factory) is not FunctionType:
+        return factory in (bool, int, float, str, list, tuple, set, dict, Decimal)
+    constants = {
+        name
+        for name, value, _ in _variables_of(factory)
+        if value is Decimal or isinstance(value, str | int | float | Decimal)
+    }
+    return mentioned_names(factory.__code__) <= constants and factory.__name__ == "<lambda>"
+
+
+def _is_default(item: object, default: object) -> bool:
+    return type(item) is type(default) and item == default
 
 
 def _module_of(value: Any) -> str:

@@ -11,6 +11,7 @@ same transaction. A marked document is not visited, even if the keys are listed 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
+from pynori.api.migrations.puts import EXTENSIONS, Puts
 from pynori.api.migrations.sources import Source
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored
@@ -31,7 +33,6 @@ from pynori.errors import InvalidArgument
 
 MARKS_PREFIX: Final = "@migration-marks/"
 _MARK: Final = body_of({}, MIGRATIONS)
-EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")
 _NOT_STORED_AGAIN: Final = OWN_METADATA + OF_ONE_READ
 
 
@@ -66,6 +67,7 @@ class Workspace:
         self.stored: dict[str, Stored | None] = {}  # by key, as are the next two
         self.changes: dict[str, Change] = {}
         self._copies: dict[str, Copy] = {}
+        self.puts = Puts(partial(_is_current, self._copies))
         self.is_visiting = False
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
@@ -83,7 +85,7 @@ class Workspace:
     def _mark_of(self, key: str) -> str:
         return f"{MARKS_PREFIX}{self._marks}/{sha256(key.encode()).hexdigest()}"
 
-    def _read(self, key: str) -> Stored | None:
+    def read(self, key: str) -> Stored | None:
         """Return the version that the earlier visits have left."""
         if key in self.stored:
             change = self.changes.get(key)
@@ -96,17 +98,26 @@ class Workspace:
         self.stored[key] = stored
         return stored
 
+    def write_mark(self, id: str, body: bytes | None) -> None:
+        """Store or delete an entry of the state, which must have been read."""
+        self.changes[id] = Change(id, MIGRATIONS, body, was_deleted=body is None)
+        self.size_bytes += len(body or id)
+        self.has_marks = True
+
     def copy_of(self, id: str) -> Copy:
         """Return the one working copy of an id, whether it has a document or not."""
         key = folded(id)
         if key not in self._copies:
-            stored = self._read(key)
+            stored = self.read(key)
             self._copies[key] = Copy(id) if stored is None else self._open(stored)
         return self._copies[key]
 
     def hand_out(self, copy: Copy) -> Document | None:
         """Return the document of a working copy for `step.get`."""
-        if copy.document is not None and copy.handed_out is None:
+        if copy.document is None:
+            return None
+        self.puts.hand_out(copy.document, (other.document for other in self._copies.values()))
+        if copy.handed_out is None:
             copy.handed_out = _encode(copy.document, copy.collection)
         return copy.document
 
@@ -126,15 +137,16 @@ class Workspace:
 
     def visit(self, key: str, function: Callable[[Document], object], has_plain_floats: bool = False) -> None:
         """Call the function for a document, unless that is gone or is a result of this migration."""
-        stored = self._read(key)
+        stored = self.read(key)
         if stored is None or folded(stored.collection) != self._collection:
             return
-        if self.has_marks and self._read(self._mark_of(key)) is not None:
+        if self.has_marks and self.read(self._mark_of(key)) is not None:
             return
         copy = self._open(stored)
         document = copy.document
         assert document is not None
-        self._copies = {key: copy}
+        self._copies.clear()
+        self._copies[key] = copy
         if has_plain_floats:
             with plain_floats(document):
                 is_replaced = self._call(function, copy)
@@ -155,6 +167,8 @@ class Workspace:
             returned = function(document)
         finally:
             self.is_visiting = False
+        if self.freezer is not None:
+            self.puts.finish([returned, *(other.document for other in self._copies.values())], self.freezer)
         if returned is None or returned is document:
             return False
         if copy.handed_out is not None and copy.handed_out != _encode(document, copy.collection):
@@ -181,9 +195,7 @@ class Workspace:
             was_deleted = copy.was_deleted or (key in self.changes and self.changes[key].was_deleted)
             self.changes[key] = Change(copy.id, copy.collection, body, was_deleted)
             self.size_bytes += len(body or key)
-            if key.startswith(self.state_prefix):
-                self.has_marks = True
-            elif body is None:
+            if body is None:
                 self.deleted_count += 1
             elif copy.baseline is None:
                 self.created_count += 1
@@ -231,6 +243,12 @@ class Workspace:
 def version_of(id: str, collection: str, body: bytes | None) -> ReceivedDocument | None:
     """Return a version that is not stored, or None without a body."""
     return None if body is None else ReceivedDocument(id, "", collection, "", "", body)
+
+
+def _is_current(copies: dict[str, Copy], value: object) -> bool:
+    """Return whether an object is the document of a working copy."""
+    copy = copies.get(folded(value.id)) if isinstance(value, Document) else None
+    return copy is not None and copy.document is value
 
 
 def _open_copy(stored: Stored) -> Copy:
