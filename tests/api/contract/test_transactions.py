@@ -1,5 +1,6 @@
 """What a transaction guarantees on every kind of database."""
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
@@ -7,10 +8,13 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.api import precedence
+from pynori.cluster.state import ClusterState
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import PrecedenceQueue
 from pynori.errors import DuplicateValue
+from pynori.http.handlers.sharded_transactions import ShardedCommit
 from tests.api.serial_histories import find_anomalies
+from tests.sharding.databases import Db
 from tests.waiting import wait_until
 
 HOUR_MS = 3_600_000
@@ -102,3 +106,54 @@ def test_a_write_that_has_waited_learns_of_a_unique_field(db, connect, waiting_w
     with pytest.raises(DuplicateValue):
         db.put("seats/1", {"number": 7})
     assert waiting_writes
+
+
+@pytest.mark.parametrize("connect", ["sharded", "strong shards"], indirect=True)
+@pytest.mark.parametrize("cluster_wide", [False, True])
+def test_a_commit_on_shards_notices_one_that_has_only_locked(db, nodes, monkeypatch, cluster_wide):
+    """Both commits have their locks before either is confirmed, and neither writes before both are."""
+    both = asyncio.Barrier(2)
+    confirm = ShardedCommit._confirm
+
+    async def confirm_together(commit, *arguments):
+        await both.wait()
+        monkeypatch.setattr(ShardedCommit, "_confirm", confirm)
+        try:
+            await confirm(commit, *arguments)
+        finally:
+            await both.wait()
+
+    def take_seat(id):
+        with pynori.open(db.backend.location, cluster_wide=cluster_wide) as own:
+            own.transaction(lambda session: session.put({"number": session.where("Seats").count()}, id=id))
+
+    async def start_together(commit, write):
+        """A survey would wait for the locks of the other commit."""
+
+        async def write_together(confirmation):
+            await both.wait()
+            monkeypatch.setattr(ShardedCommit, "_run_round", run_round)
+            return await write(confirmation)
+
+        return await run_round(commit, write_together)
+
+    run_round = ShardedCommit._run_round
+    monkeypatch.setattr(ShardedCommit, "_run_round", start_together)
+    monkeypatch.setattr(ShardedCommit, "_confirm", confirm_together)
+    ids = [Db(nodes[0], db.backend.name).id_in(shard, "seats/") for shard in range(2)]
+    with ThreadPoolExecutor(2) as callers:
+        list(callers.map(take_seat, ids))
+    assert sorted(db.get(id)["number"] for id in ids) == [0, 1]
+
+
+@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
+def test_shards_beside_an_older_node_guard_documents_without_precedence(db, monkeypatch):
+    monkeypatch.setattr(ClusterState, "nodes_below", lambda state, level: ["C"])
+
+    def guards_queries():
+        db.transaction(lambda session: session.where("Seats").count())
+        return db.backend.guards_queries
+
+    wait_until(lambda: not guards_queries())
+    assert not db.backend.take_precedence(PrecedenceRequest(0, 0))
+    test_a_count_guards_what_it_has_counted(db)
