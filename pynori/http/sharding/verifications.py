@@ -86,7 +86,7 @@ def register(server: Server) -> None:
 
     def serve_start(opened: OpenDatabase, key: str, name: str, sent_options: Any, owner: str) -> tuple[int, str]:
         from pynori.server.tasks.etl.verifying import Verifying
-        from pynori.server.tasks.etl.verifying_shards import ShardedVerifying
+        from pynori.server.sharding.verifying import ShardedVerifying
         from pynori.verify.report import Options
 
         options = msgspec.convert(sent_options, Options)
@@ -120,7 +120,7 @@ def register(server: Server) -> None:
         return latest[key].details()
 
     def serve_part(opened: OpenDatabase, *arguments: Any) -> Streamed:
-        from pynori.server.tasks.etl.verifying_shards import run_part
+        from pynori.server.sharding.verifying import run_part
 
         return Streamed(None, run_part(opened, *arguments))
 
