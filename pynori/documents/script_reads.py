@@ -96,8 +96,8 @@ class ScriptReads:
         """Return a counter's value, including the changes that are prepared but not written."""
         if self._view.find_for_script(id) is None:
             return None
-        value: int | None
-        value, version = self._read("counter", snapshot, id, name)
+        stored, version = self._read("counter", snapshot, id, name)
+        value: int | None = stored
         if self._view.foreign is not None and self._view.foreign.is_lacking:
             return value  # the script runs again, so this value must not become a guard
         for command in self._view.extensions_of(id):

@@ -206,7 +206,7 @@ class Peer(PlainCalls):
 
     def _cancel(self, id: int) -> None:
         if (running := self._running.pop(id, None)) is not None:
-            running.cancel()
+            running.get_loop().call_soon(running.cancel)  # A task that has not begun would drop its coroutines.
         if (source := self._streams.pop(id, None)) is not None:
             self._tasks.start("the end of a stream", source.close())
 
