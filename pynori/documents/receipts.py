@@ -167,6 +167,13 @@ def digest_in(receipt: bytes) -> int:
     return digest
 
 
+def take_apart(receipt: bytes) -> tuple[int, bytes, list[bytes]]:
+    """Return the number of results that a receipt should have, its outline, and the records of those that it has."""
+    _, count, outline_size = _HEAD.unpack_from(receipt)
+    outline_end = _HEAD.size + outline_size
+    return count, receipt[_HEAD.size : outline_end], [result.record_bytes for result in _split(receipt, outline_end)]
+
+
 def shared_horizon(snapshot: DocumentSnapshot) -> int:
     """Return the number below which this instance refuses the request ids of a strong database."""
     return int.from_bytes(_value(snapshot, _SHARED_HORIZON) or b"", "little")

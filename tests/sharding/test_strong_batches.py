@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from pynori_core.documents import Batch
 
+from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.errors import ConcurrencyError, Overloaded
 from pynori.sharding.resharding import Resharding
@@ -200,3 +201,17 @@ def test_a_script_runs_again_if_a_counter_that_it_has_read_on_another_shard_chan
     released.append(True)
     advance_until(cluster, patching.done)
     assert balances(db, payer) == [2]
+
+
+@pytest.mark.parametrize("script", [None, "this.Balance = [5].map(amount => amount + this.Balance)[0]"])
+def test_another_member_repeats_the_results_of_all_shards(cluster, accounts, script):
+    db, payer, payee = accounts
+    issuer = cluster.nodes[B].find(f"{NAME}$0").strong.issuer
+    request_id = receipts.ticket("B", issuer, receipts.SHARED_NUMBER_MIN + 1) + "0" * 32
+    change = {"Type": "PATCH", "Id": payee, "Patch": {"Script": script}} if script else put(payee, {"Balance": 5})
+    body = {"Commands": [change, put(payer, {"Balance": 95})]}
+    first = db.ask("POST", "/bulk_docs", body, requestId=request_id)
+    cluster.nodes[B].crash(lost_power=False)
+    cluster.wait(FAILOVER_S)
+    assert db.ask("POST", "/bulk_docs", body, requestId=request_id)["Results"] == first["Results"]
+    assert balances(db, payer, payee) == [95, 5]

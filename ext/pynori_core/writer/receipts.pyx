@@ -19,7 +19,9 @@ from libc.string cimport memcmp, memcpy, memset
 from pynori_core.base cimport (
     E_INVALID, E_NOT_FOUND, OK, Output, error_set, load64_be, max64, min64, output_append, store64_be,
 )
-from pynori_core.documents cimport COMMAND_RECEIPT, Batch, Command, CommandFailure, CommandHeader, ResultHeader
+from pynori_core.documents cimport (
+    COMMAND_RECEIPT, Batch, Command, CommandFailure, CommandHeader, ResultHeader, command_decode,
+)
 from pynori_core.trees cimport (
     PUT_INSERT, PUT_UPSERT, Cursor, Tree, Value, cursor_init, cursor_seek, cursor_value, tree_delete, tree_get,
     tree_put, tree_reserve,
@@ -56,6 +58,22 @@ def add_receipts(Batch batch not None, bytes order not None):
     header.kind = COMMAND_RECEIPT
     batch.check_handed_over()
     batch.add_plain(&header, NULL, <const uint8_t*>order, <size_t>len(order))
+
+
+def list_receipts(Batch batch not None) -> list:
+    """Return the position and the name of each receipt in a batch."""
+    cdef size_t offset = 0
+    cdef size_t name_end = sizeof(uint32_t) + RECEIPT_NAME_SIZE
+    cdef Py_ssize_t position = 0
+    cdef Command command
+    cdef list listed = []
+    while offset < batch.records.size:
+        command_decode(batch.records.data + offset, &command)
+        if command.header.kind == COMMAND_RECEIPT and command.header.body_size >= name_end:
+            listed.append((position, command.body[sizeof(uint32_t):name_end]))
+        offset += command.header.size
+        position += 1
+    return listed
 
 
 cdef int receipts_execute(Writer* writer, const Command* command, Output* results,

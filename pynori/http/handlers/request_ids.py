@@ -37,6 +37,8 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.sharding.instance import DatabaseShard
+from pynori.sharding.strong.instance import StrongShard
+from pynori.sharding.strong.kept_results import complete_receipt
 
 ENTRY_SIZE_BYTES = 1_000  # of a remembered response, beside its body
 _TICKET = f"{TICKET_FIELD}: %b\r\n".encode("ascii")
@@ -161,6 +163,7 @@ class _Once(msgspec.Struct):
 
     async def _repeat(self, receipt: bytes) -> Response:
         body = self.request.body
+        receipt = await with_all_results(self.database, self.id.name, receipt)
         is_long = len(body) > LOOP_BODY_SIZE_BYTES_MAX
         results = await gil.run(is_long, partial(receipts.results_in, receipt, xxh3_64_of(body), self.database.get))
         if results is None:
@@ -201,6 +204,12 @@ async def _copy_response(writing: asyncio.Future[Any]) -> Response:
 def _count_size(shard: DatabaseShard, key: tuple[bytes, int], writing: asyncio.Future[Any]) -> None:
     if not writing.cancelled() and writing.exception() is None:
         shard.responses.put(key, writing, ENTRY_SIZE_BYTES + len(writing.result().body))
+
+
+async def with_all_results(database: Database, name: bytes, receipt: bytes) -> bytes:
+    """Return a receipt with the results that other strong shards have kept."""
+    shard = database.neighbours
+    return await complete_receipt(database, shard.shards, name, receipt) if isinstance(shard, StrongShard) else receipt
 
 
 async def void(database: Database, id: RequestId) -> None:

@@ -221,6 +221,7 @@ class _StrongBatch:
                         "the result of the transaction with this raft-request-id may have been dropped"
                     )
             raise RequestIdExpired("the transaction with this raft-request-id was not committed, and never will be")
+        receipt = await request_ids.with_all_results(self._opened.database, _receipt_name(request), receipt)
         decode = partial(receipts.results_in, receipt, xxh3_64_of(request.body), self._opened.database.get)
         if (results := await gil.run(self._is_long, decode)) is None:
             raise TimeoutExpired("the write is stored, but its result was too large to keep")

@@ -85,8 +85,8 @@ def register(server: Server) -> None:
     latest: dict[str, Operation] = {}  # by `_task_key`
 
     def serve_start(opened: OpenDatabase, key: str, name: str, sent_options: Any, owner: str) -> tuple[int, str]:
-        from pynori.server.tasks.etl.verifying import Verifying
         from pynori.server.sharding.verifying import ShardedVerifying
+        from pynori.server.tasks.etl.verifying import Verifying
         from pynori.verify.report import Options
 
         options = msgspec.convert(sent_options, Options)

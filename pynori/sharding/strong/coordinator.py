@@ -104,7 +104,7 @@ class Coordinator:
                 timestamp = max([self._database.next_timestamp(), *attempt.proposals])
                 participants = [Instance.of(shard, "") for shard in attempt.asked.values()]
                 decision = Decision(FORMAT_VERSION, timestamp, participants)
-                own_results = await self._home.decide(attempt.id, attempt.own, decision, commit)
+                own_results = await self._home.decide(attempt.id, attempt.own, attempt.split, decision, commit)
             except (UnknownOutcome, OutcomeNotKnown):
                 raise
             except PynoriError as error:

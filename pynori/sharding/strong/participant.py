@@ -27,8 +27,9 @@ from pynori.documents.trial import try_batch
 from pynori.errors import Overloaded, with_our_errors
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
-from pynori.sharding.parts import Part, records_of
+from pynori.sharding.parts import Part, Split, records_of
 from pynori.sharding.strong.extension_checks import confirm_extensions
+from pynori.sharding.strong.kept_results import add_guides
 from pynori.sharding.strong.notes import (
     DECISIONS,
     GENERATION,
@@ -59,10 +60,14 @@ class Participant:
         expect_agreed_note(taking, GENERATION, b"", generation)
         await self._notes.past_locks(lambda: self._database.submit_here(copy_batch(taking)), deadline)
 
-    async def decide(self, id: bytes, own: Batch, decision: Decision, commit: Commit) -> list[CommandResult]:
+    async def decide(
+        self, id: bytes, own: Batch, split: Split, decision: Decision, commit: Commit
+    ) -> list[CommandResult]:
         """Write the home's part with the decision, if its lock is still there."""
         batch = _release_with(id, own)
         with_our_errors(write_agreed_note)(batch, DECISIONS, id, msgspec.msgpack.encode(decision))
+        if not is_large(own):
+            add_guides(batch, own, split, id, decision.timestamp)
         results = await commit(batch, decision.timestamp)
         return results[1 : 1 + len(own)]
 
@@ -120,10 +125,10 @@ class Participant:
     def _kept_results(self, id: bytes) -> list[bytes] | None:
         with closing(self._database.snapshot()) as snapshot:
             receipt = receipts.find(snapshot, _receipt_name(id))
-        results = None if receipt is None else receipts.results_in(receipt, 0, self._database.get)
-        if results is None:
+        if receipt is None:
             return None
-        return [result.record_bytes for result in results[1:-1] if isinstance(result, CommandResult)]
+        _, _, records = receipts.take_apart(receipt)
+        return records[1:-1] or None
 
     async def drop(self, id: bytes) -> None:
         """Erase the lock and the intent of a transaction that can never commit."""

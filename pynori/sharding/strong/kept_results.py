@@ -1,0 +1,75 @@
+"""Lets any member repeat the response to a batch over several shards, after the node that has run it has failed.
+
+The client's receipt is stored with the decision, when the other parts have no results yet. So the home also stores a
+*guide*, which is a receipt with its own results and the places of the others. Each of those shards keeps its own.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from hashlib import sha256
+
+import msgspec
+from pynori_core.documents import Batch
+from pynori_core.writer import list_receipts
+
+from pynori.documents import receipts
+from pynori.documents.database import Database
+from pynori.errors import ShardUnavailable
+from pynori.sharding.parts import Split
+from pynori.sharding.shards import Shards
+from pynori.sharding.strong import calls
+
+
+class Guide(msgspec.Struct, array_like=True, frozen=True):
+    """The outline of a guide. Its digest is the timestamp of the transaction."""
+
+    transaction_id: bytes
+    end: int  # the position of the client's receipt in the whole batch, which may have several requests
+    own: list[int]  # the positions of the home's commands
+    foreign: dict[str, list[int]]  # the same by the name of each other shard
+
+
+def add_guides(deciding: Batch, own: Batch, split: Split, id: bytes, timestamp: int) -> None:
+    """Add a guide for each receipt in the home's part. In `deciding`, that part follows one other command."""
+    foreign = {shard.name: positions for shard, positions in split.foreign.values()}
+    for own_position, name in list_receipts(own):
+        outline = msgspec.msgpack.encode(Guide(id, split.own[own_position], split.own, foreign))
+        receipts.Receipt(_guide_name(name), timestamp, count=len(deciding) - 1, outline=outline).add(deciding)
+
+
+async def complete_receipt(database: Database, shards: Shards, name: bytes, receipt: bytes) -> bytes:
+    """Return a client's receipt with the results of all shards, or as it is if some are not available."""
+    count, _, records = receipts.take_apart(receipt)
+    with closing(database.snapshot()) as snapshot:
+        stored_guide = receipts.find(snapshot, _guide_name(name))
+    if records or stored_guide is None:
+        return receipt
+    _, outline, own_records = receipts.take_apart(stored_guide)
+    if not own_records:
+        return receipt
+    guide = msgspec.msgpack.decode(outline, type=Guide)
+    by_position = dict(zip(guide.own, own_records, strict=False))
+    for group_name, positions in guide.foreign.items():
+        part_records = await _ask_for_results(
+            shards, group_name, guide.transaction_id, receipts.digest_in(stored_guide)
+        )
+        if part_records is None:
+            return receipt
+        by_position.update(zip(positions, part_records, strict=True))
+    wanted = range(guide.end - count, guide.end)
+    return receipt if wanted.start < 0 else receipt + b"".join(by_position[position] for position in wanted)
+
+
+async def _ask_for_results(shards: Shards, group_name: str, id: bytes, timestamp: int) -> list[bytes] | None:
+    if (group := shards.map.group(group_name)) is None:
+        return None
+    try:
+        records: list[bytes] | None = await calls.call_any_member(shards, group, calls.APPLY, id, timestamp)
+    except ShardUnavailable:
+        return None
+    return records
+
+
+def _guide_name(receipt_name: bytes) -> bytes:
+    return receipts.NEVER_EXPIRED + sha256(receipt_name).digest()[:16]
