@@ -605,14 +605,16 @@ class Collection(Generic[T]):
                 class must stay so.
             name: Identifies the migration. Default: the function's name. If a finished migration had other code,
                 or had captured other values, the function is skipped with a warning. Functions from one factory
-                have the same default name, so give each its own.
+                have the same default name, so give each its own. Without a name, a function that has finished under
+                another name is skipped with a warning too.
         """
         from pynori.api.migrations.calls import migrate_collection
         from pynori.api.migrations.definitions import Migration
 
+        is_named = bool(name)
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
-        return migrate_collection(self.documents, Migration(name, self.name, function))
+        return migrate_collection(self.documents, Migration(name, self.name, function), is_named)
 
     @ordered("_database")
     def drop(self) -> int:

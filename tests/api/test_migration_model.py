@@ -14,10 +14,11 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
+from freezegun import freeze_time
 
-from pynori import Document, Migration, limits
+from pynori import Document, Migration, Rename, limits
 from pynori.api.migrations.state_values import StateCodec
-from pynori.errors import InvalidArgument
+from pynori.errors import AlreadyExists, InvalidArgument
 
 KEYS = [1, 1.0, True, "1", None, (1, "a"), date(2020, 1, 1), "2020-01-01", Decimal("0.10"), 0.1, UUID(int=1), b"1"]
 AUTUMN = datetime(2020, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -277,3 +278,51 @@ def test_lookups_with_defaults_and_caches_are_allowed(memory):
         row["tags"] = [labels[row.id], upper, title, own]
 
     assert run(memory, change)["rows/1"]["tags"] == ["other", "ROWS/1", "Rows/1", {"a": 2}]
+
+
+def test_a_document_that_is_put_back_is_still_visited(memory):
+    def change(row, step):
+        row["tags"].append("visited")
+        other = step.get("rows/1")
+        step.put(other.id, other, replace=True)
+
+    assert run(memory, change, 2)["rows/1"] == {"tags": ["visited"]}
+
+
+def test_the_state_takes_frozen_dates(memory, monkeypatch):
+    def change(row, step):
+        row["year"] = step.state.setdefault(date.today(), datetime.now(UTC)).year
+
+    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 1)
+    with freeze_time("2020-01-01"):
+        assert run(memory, change)["rows/2"]["year"] == 2020
+
+
+def test_a_renamed_function_runs_again_only_with_a_name(memory):
+    def cents(row):
+        row["price"] *= 100
+
+    def to_cents(row):
+        row["price"] *= 100
+
+    rows = memory.collection("Rows")
+    rows.put({"price": 1})
+    rows.migrate(cents)
+    with pytest.warns(UserWarning, match="code of 'cents'"):
+        assert rows.migrate(to_cents) == 0
+    assert rows.migrate(to_cents, name="again") == 1
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_a_rename_with_wrong_paths_is_noticed(memory, monkeypatch):
+    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 1)
+    rows = memory.collection("Rows")
+    rows.put_many([{"a": 1}, {"a": 1, "b": 2}])
+    with pytest.raises(AlreadyExists):
+        rows.migrate(Rename("a", "b"), name="move")
+    with pytest.raises(InvalidArgument, match="half done"):
+        rows.migrate(Rename("a", "c"), name="move")
+    assert rows.migrate(Rename("a", "b", keep="new"), name="move") == 1
+    assert rows.migrate(Rename("a", "b"), name="again") == 0
+    with pytest.warns(UserWarning, match="neither field"):
+        memory.migrate([Migration("typo", "Rows", Rename("x", "y"))])

@@ -11,8 +11,9 @@ from typing import Any, Final
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
-from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
+from pynori.api.migrations.history import Record, is_renamed, read_history, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
+from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.runner import Runner
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument, PynoriError
@@ -35,9 +36,11 @@ def migrate_all(
         records[migration] = _read_record(database, migration)
     validate_order(database.backend, order)
     reports = (_rehearse if dry_run else _run)(database, records, option)
+    changes = {(migration.collection, migration.name): migration.change for migration in order}
     for report in reports:
         if not report.total_count:
             _warn_of_misspelling(database, report)
+        _warn_of_missing_fields(database, changes[report.collection, report.name], report)
     return reports
 
 
@@ -55,16 +58,45 @@ def _run(database: Connected, records: dict[Migration, Record], option: Progress
     return reports
 
 
-def migrate_collection(documents: Documents[Any], migration: Migration) -> int:
+def migrate_collection(documents: Documents[Any], migration: Migration, is_named: bool) -> int:
     """Run a migration that has no place in an order, and return how many documents this call has changed."""
     record = _read_record(documents.database, migration)
     if record.finished and not record.marks:
+        return 0
+    if not is_named and record == Record() and (former := _find_former_name(documents.database, migration)):
+        message = (
+            f"the migration '{migration.name}' has the code of '{former}', which has finished, and is skipped. "
+            f"To run it again, pass a new name=. To skip it without this warning, pass name='{former}'."
+        )
+        warnings.warn(message, stacklevel=_CALLER_LEVEL - 1)
         return 0
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
     if runner.has_run and not runner.report.total_count:
         _warn_of_misspelling(documents.database, runner.report)
+    _warn_of_missing_fields(documents.database, migration.change, runner.report)
     return runner.report.changed_count
+
+
+def _find_former_name(database: Connected, migration: Migration) -> str | None:
+    history = read_history(database.backend)
+    return next(
+        (state.name for state, record in history if state.finished and is_renamed(migration, state, record)), None
+    )
+
+
+def _warn_of_missing_fields(database: Connected, change: object, report: MigrationReport) -> None:
+    """Warn if a `Rename` has found documents, but none with either field."""
+    if not isinstance(change, Rename) or not report.total_count or report.changed_count or report.error_count:
+        return
+    with database.backend.scan(None, report.collection, "", 0, None, False) as documents:
+        if any(has_path(document, change.new) for document in documents):
+            return
+    message = (
+        f"{change} of the migration '{report.name}' has found neither field in '{report.collection}'. "
+        "Check the spelling. Once it has finished, a corrected one needs a new name."
+    )
+    warnings.warn(message, stacklevel=_CALLER_LEVEL)
 
 
 def _warn_of_misspelling(database: Connected, report: MigrationReport) -> None:
@@ -99,6 +131,7 @@ def _read_record(database: Connected, migration: Migration) -> Record:
     An unfinished one goes on with the new function, which may be a corrected version.
     """
     record = Record.of(database.backend.read_latest(record_id(migration.collection, migration.name)))
+    record.refuse_other_rename(migration)
     if record.finished and record.function and identify(migration.change) not in record.function:
         message = (
             f"the migration '{migration.name}' has finished with other code or other captured values, and is skipped. "

@@ -10,6 +10,7 @@ import msgspec
 from pynori.api.backend import Backend, Command
 from pynori.api.document import body_of
 from pynori.api.migrations.definitions import Migration, MigrationState, identify
+from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.errors import InvalidArgument, OperationFailed
@@ -40,6 +41,17 @@ class Record(msgspec.Struct, frozen=True, rename="pascal"):
         if record.version > VERSION and not record.finished:
             raise OperationFailed(f"the migration '{record.name}' was begun by a newer version of Pynori")
         return record
+
+    def refuse_other_rename(self, migration: Migration) -> None:
+        """Raise InvalidArgument if this is a half-done `Rename`, and the migration is one with other paths."""
+        if self.finished or not self.function or not isinstance(migration.change, Rename):
+            return
+        begun = self.function[0]
+        if begun.startswith("Rename(") and begun != identify(migration.change):
+            raise InvalidArgument(
+                f"the migration '{migration.name}' is half done as {begun}, got {migration.change}. "
+                "Finish it with its first paths, and then add another Rename."
+            )
 
     def to_command(self, id: str, expected: str) -> Command:
         return Command(id, body_of(msgspec.to_builtins(self), MIGRATIONS), expected)
@@ -112,14 +124,14 @@ def _refuse_skipping(pending: Migration, previous_key: str, unlisted: list[tuple
     for state, record in unlisted:
         is_in_the_way = not record.finished and folded(state.collection) == folded(pending.collection)
         has_same_place = record.after == previous_key
-        if is_in_the_way or (has_same_place and (previous_key or _is_renamed(pending, state, record))):
+        if is_in_the_way or (has_same_place and (previous_key or is_renamed(pending, state, record))):
             raise InvalidArgument(
                 f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
                 f"list lacks. Add it before '{pending.name}'."
             )
 
 
-def _is_renamed(pending: Migration, state: MigrationState, record: Record) -> bool:
+def is_renamed(pending: Migration, state: MigrationState, record: Record) -> bool:
     """Return whether a new migration is a recorded one under another name."""
     is_same_collection = folded(state.collection) == folded(pending.collection)
     return is_same_collection and identify(pending.change) in (record.function or ())

@@ -17,8 +17,9 @@ from pynori.api.backend import Command, Transaction
 from pynori.api.connected import Connected
 from pynori.api.document import body_of, decode
 from pynori.api.long_writes import next_transaction
-from pynori.api.migrations.definitions import Migration
+from pynori.api.migrations.definitions import Migration, identify
 from pynori.api.migrations.history import MIGRATIONS, SEQUENCE_ID, VERSION, Record, key_of, record_id, validate_order
+from pynori.api.migrations.rename import Rename
 from pynori.errors import ConcurrencyError, PynoriError
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.system.rand import SystemRand
@@ -73,10 +74,13 @@ class Lease:
 
     def _claim(self) -> None:
         """Become the runner. A takeover doubles the lease, so that slow runners do not overtake each other forever."""
+        self.record.refuse_other_rename(self._migration)
         claim = Transaction()
-        place = self._take_position(claim) if self._order and not self.change_vector else {}
+        fields = self._take_position(claim) if self._order and not self.change_vector else {}
+        if isinstance(self._migration.change, Rename):
+            fields["function"] = [identify(self._migration.change)]
         lease_ms = _bound_lease(2 * self.record.lease_ms)
-        self.commit(claim, version=VERSION, name=self._migration.name, runner=self.token, lease_ms=lease_ms, **place)
+        self.commit(claim, version=VERSION, name=self._migration.name, runner=self.token, lease_ms=lease_ms, **fields)
 
     def _take_position(self, claim: Transaction) -> dict[str, Any]:
         """Return the fields that place a new record last. The claim fails if another has been placed meanwhile."""

@@ -80,6 +80,15 @@ class Rename:
             )
 
 
+def has_path(value: object, path: Path) -> bool:
+    """Return whether a value has a field, in any item of the lists on the way."""
+    if not path:
+        return True
+    if isinstance(value, list):
+        return any(has_path(item, path) for item in value)
+    return isinstance(value, dict) and path[0] in value and has_path(value[path[0]], path[1:])
+
+
 def _parse_path(given: object) -> Path:
     names = given.split(".") if isinstance(given, str) else given
     if not (isinstance(names, Sequence) and names and all(isinstance(name, str) and name for name in names)):

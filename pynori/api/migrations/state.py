@@ -21,6 +21,7 @@ from pynori.api.migrations.numbers import decimal_of, decode_with_texts
 from pynori.api.migrations.state_values import StateCodec, validate_types
 from pynori.api.migrations.workspace import Workspace
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin, builtin_time
 
 _VALUE: Final = "Value"
 _MISSING: Final = object()
@@ -113,6 +114,8 @@ def _spell_key(key: Any) -> str:
         return str(Fraction(key))
     if isinstance(key, datetime):
         return (key if key.tzinfo is None else key.astimezone(UTC)).isoformat()
+    if isinstance(key, Builtin.DATE):
+        return ascii(builtin_time(key))
     if isinstance(key, time) and key.tzinfo is not None:
         raise InvalidArgument(f"a time in a key of step.state must have no zone, got {key}")
     return key.isoformat() if isinstance(key, time) else ascii(key)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from itertools import islice
@@ -18,6 +18,7 @@ from pynori.api.migrations.freezing import PLAIN_CLASSES, Freezer
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.values import StoredFloat
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.builtin import Builtin, unfrozen
 
 _UNTAGGED: Final = frozenset((NoneType, bool, int, float, str))
 _READ_ONLY: Final = "read-only"
@@ -76,12 +77,12 @@ _FORMS: Final[dict[type, _Form]] = {
     Fraction: _as_string(Fraction),
     StoredFloat: _as_string(decode_with_texts),
     UUID: _as_string(UUID),
-    date: _as_string(date.fromisoformat),
+    Builtin.DATE: _as_string(Builtin.DATE.fromisoformat),
     time: (
         lambda value: [value.replace(tzinfo=None).isoformat(), value.tzinfo, value.fold],
         lambda parts: time.fromisoformat(parts[0]).replace(tzinfo=parts[1], fold=parts[2]),
     ),
-    datetime: (lambda value: [value.date(), value.timetz()], lambda parts: datetime.combine(*parts)),
+    Builtin.DATETIME: (lambda value: [value.date(), value.timetz()], lambda parts: Builtin.DATETIME.combine(*parts)),
     timedelta: (lambda value: [value.days, value.seconds, value.microseconds], lambda parts: timedelta(*parts)),
     timezone: (lambda value: value.__getinitargs__(), lambda parts: timezone(*parts)),
     ZoneInfo: (_split_zone, lambda parts: ZoneInfo(parts[0])),
@@ -91,7 +92,7 @@ _BUILDERS: Final = {kind.__name__: build for kind, (_, build) in _FORMS.items()}
 
 def _split(value: object) -> tuple[str, Iterable[Any]]:
     """Return the tag and the parts of a value. Raises InvalidArgument."""
-    kind = PLAIN_CLASSES.get(type(value), type(value))
+    kind = PLAIN_CLASSES.get(type(value)) or unfrozen(type(value))
     if kind not in _FORMS:
         raise InvalidArgument(
             "step.state holds standard containers, strings, bytes, numbers, dates, times and UUIDs, got a "

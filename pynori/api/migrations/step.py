@@ -18,7 +18,7 @@ class MigrationStep:
     """The transaction in which a migration's function runs. It is the function's second argument.
 
     Its methods take full ids, and see the earlier changes of the migration. A document that `put` or `move` has written
-    is not passed to the function afterwards.
+    is not passed to the function afterwards. Putting a document back under its own id is only an edit.
     """
 
     def __init__(self, workspace: Workspace, entries: Entries) -> None:
@@ -66,6 +66,8 @@ class MigrationStep:
             raise AlreadyExists(f"document '{id}' already exists. Change the result of get(), or pass replace=True.")
         elif collection and folded(collection) != folded(copy.collection):
             raise CollectionMismatch(f"document '{id}' is in '{copy.collection}', got '{collection}'. Use move().")
+        elif value is copy.document:
+            return copy.id
         else:
             collection = copy.collection
         collection = _validate_collection(collection, id)
