@@ -380,7 +380,7 @@ class Documents(Generic[T]):
         model = model or self.model
         members, metadata = stored_members(stored.json)
         if fields:
-            members = model.with_fields(members, fields, stored.id)
+            members = model.with_fields(members, fields, stored.id, keeps_items=True)
         if assignments is not None:
             members = assignments.apply(model, members, model.read(stored), stored.id)
         if change is not None:

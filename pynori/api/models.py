@@ -41,7 +41,7 @@ from pynori.api.document import (
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.history import marks_of
-from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.microseconds import without_nanoseconds
@@ -238,7 +238,7 @@ class Model(Generic[T]):
         """
         return members
 
-    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
+    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str, keeps_items: bool = False) -> Members:
         """Return the stored properties with some fields set, given by attribute. Raises InvalidArgument."""
         return stored | self.dump(fields)
 
@@ -647,14 +647,14 @@ class ClassModel(Model[T]):
         """Return whether reading `stored` once more gives a field another value than it has in `before`."""
         return bool(self.dump(self._build_object(stored, id)).get(field.name) != before.get(field.name))
 
-    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
+    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str, keeps_items: bool = False) -> Members:
         """Set fields, and validate the result. The document need not be valid before, so that an update can
-        repair it.
+        repair it. With `keeps_items`, assigned items get the unknown properties of equal stored ones.
         """
         assigned = [self.field(attribute).name for attribute in fields]
-        return self.rewrite(stored, partial(self._with_fields, fields, id), assigned)
+        return self.rewrite(stored, partial(self._with_fields, fields, id, keeps_items), assigned)
 
-    def _with_fields(self, fields: Mapping[str, Any], id: str, stored: Members) -> Members:
+    def _with_fields(self, fields: Mapping[str, Any], id: str, keeps_items: bool, stored: Members) -> Members:
         document_shape = self._own_shape(stored, fields, id)
         document_fields = {} if document_shape is None else document_shape.by_attribute
         target_fields = [document_fields.get(attribute) or self.field(attribute) for attribute in fields]
@@ -679,6 +679,9 @@ class ClassModel(Model[T]):
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
         after = self.dump(read_value)
         merged |= {name: after[name] for name in new_members if name in after}
+        lists = {field.name: merged[field.name] for field in target_fields if holds_objects(fields[field.attribute])}
+        if keeps_items and lists:
+            merged |= self._with_equal_items(stored, lists, id)
         if shape.is_passive and not any(field.is_constrained for field in target_fields):
             return merged
         # Code of the class may have altered the new values. They must at least stay the same at the next read.
@@ -687,6 +690,16 @@ class ClassModel(Model[T]):
             if again.get(field.name) != after.get(field.name):
                 raise self._loss_error(f"`{field.attribute}` changes each time that it is read")
         return merged | self._derived(stored, after, again, id)
+
+    def _with_equal_items(self, stored: Members, assigned: Members, id: str) -> Members:
+        """Give assigned items the unknown properties of equal stored ones, unless the document cannot be read."""
+        try:
+            value = self._build_object(stored, id)
+            before = self.dump(value)
+        except (DocumentDoesNotFit, InvalidArgument):
+            return assigned
+        baseline = Baseline(stored, before, self.layout(value, stored, before))
+        return {name: baseline.with_equal_items([name], text) for name, text in assigned.items()}
 
     def _upgraded(self, stored: Members, updated: Members, changed: Sequence[FieldShape], id: str) -> Members:
         """Apply `with_upgraded_fields` for the document's own class, unless the stored document cannot be read."""

@@ -126,3 +126,68 @@ def test_asyncio_follows_renamed_objects_between_fields():
             return await db.get("orders/1")
 
     assert asyncio.run(run()) == {"ship": {"city": "Bonn"}, "past": [{"city": "Ulm", "code": 1}]}
+
+
+def put_basket(db, library, skus=("rice", "tea")):
+    line, kind = define(library)
+    lines = [{"sku": sku, "count": 1, "note": note} for note, sku in enumerate(skus)]
+    db.put("baskets/1", {"open": lines, "done": [], "named": {"x": lines[0]}})
+    return line, db.collection(kind)
+
+
+def read_notes(db, id="baskets/1"):
+    return [line.get("note") for line in db.get(id)["open"]]
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_only_clear_copies_are_paired_without_a_warning(memory, library):
+    _, replace = LIBRARIES[library]
+    line, baskets = put_basket(memory, library)
+
+    def renumber(basket):
+        basket.open = [replace(item, count=count) for count, item in enumerate(basket.open[::-1])]
+
+    for notes in ([1, 0], [0, 1]):
+        baskets.update(1, renumber)
+        assert read_notes(memory) == notes
+    with pytest.warns(UserWarning, match="'note'.* given to"):
+        baskets.update(1, lambda basket: basket.open.__setitem__(0, line(sku="rice", count=7)))
+    assert read_notes(memory) == [0, 1]
+    with pytest.warns(UserWarning, match="'note'.* dropped"):
+        baskets.update(1, lambda basket: basket.open.__setitem__(0, line(sku="salt", count=7)))
+    assert read_notes(memory) == [None, 1]
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("path", ["update", "where", "session"])
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_assigned_items_keep_the_properties_of_equal_ones(memory, library, path):
+    line, baskets = put_basket(memory, library)
+    memory.put("baskets/2", {"open": [], "done": [], "named": {}})
+    fields = {"open": [line(sku="salt", count=1), *baskets[1].open], "named": baskets[1].named}
+    if path == "update":
+        baskets.update(1, **fields)
+    elif path == "where":
+        baskets.where().update(**fields)
+        assert read_notes(memory, "baskets/2") == [None] * 3
+    else:
+        memory.transaction(lambda session: session.update(baskets, 1, **fields))
+    assert read_notes(memory) == [None, 0, 1]
+    assert memory.get("baskets/1")["named"]["x"]["note"] == 0
+
+
+def test_assigning_one_of_two_equal_items_warns(memory):
+    _, baskets = put_basket(memory, "dataclass", ["tea", "tea"])
+    with pytest.warns(UserWarning, match="'note'"):
+        baskets.update(1, open=baskets[1].open[1:])
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_edited_items_of_a_frame_keep_their_properties_without_a_warning(memory):
+    _, baskets = put_basket(memory, "dataclass")
+    results = baskets.where().all()
+    frame = results.to_pandas()
+    frame["open"] = frame["open"].map(lambda lines: [line | {"count": 5} for line in lines])
+    baskets.put_many(frame, id="id", original=results)
+    assert read_notes(memory) == [0, 1]

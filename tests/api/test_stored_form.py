@@ -84,7 +84,7 @@ def random_update(dice: random.Random, P: Any, address: type, old: Json) -> tupl
     for name, other in (("stops", "done"), ("done", "stops")):
         choices.append(
             [
-                (name, [given], [text]),
+                (name, [given], [next((item for item in old[name] if item["city"] == city), text)]),
                 (name, P[other], old[other]),
                 (name, P[name].appending(given), [*old[name], text]),
                 (name, P[other].removing(given), [item for item in old[other] if item["city"] != city]),

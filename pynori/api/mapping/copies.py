@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from collections.abc import Mapping
 from enum import Enum
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -17,9 +17,10 @@ from pynori.api.document import members_of
 from pynori.api.mapping.layouts import Layout, Place
 from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.origins import is_object
-from pynori.api.mapping.shapes import shape_of
+from pynori.api.mapping.shapes import origin_of, shape_of, types_within
 
 Pairs = dict[Place, Place]  # the old place for a new one
+_SHARED_INTEGERS = range(-5, 257)  # Python has one object for each.
 
 
 class Part(NamedTuple):
@@ -44,6 +45,35 @@ class Part(NamedTuple):
         texts = {name: bytes(text) for name, text in members.items() if name != CLASS}
         return {name: text for name, text in texts.items() if text not in (b"null", b"[]", b"{}")}
 
+    def evidence(self) -> set[tuple[str, int]]:
+        """Return the name and the `id()` of each value that another object can only have by taking it from this one.
+
+        Python shares strings of one character too, so such a string counts only if the object has no other.
+        """
+        traits = self.traits()
+        values = {name: value for name, value in _free_values_of(self.value).items() if name in traits}
+        length_min = 1 if sum(isinstance(value, str) for value in values.values()) == 1 else 2
+        return {(name, id(value)) for name, value in values.items() if not _is_shared(value, length_min)}
+
+    def strings(self) -> set[tuple[str, bytes]]:
+        return {(name, text) for name, text in self.traits().items() if text.startswith(b'"')}
+
+
+def _is_shared(value: object, length_min: int) -> bool:
+    if isinstance(value, Enum):
+        return True
+    if isinstance(value, str | bytes):
+        return len(value) < length_min
+    return isinstance(value, int) and value in _SHARED_INTEGERS
+
+
+def _free_values_of(record: Any) -> Mapping[str, Any]:
+    """Return the values of an object by stored name, except those that its class lists in a `Literal`."""
+    if shape := shape_of(type(record)):
+        fields = (field for field in shape.fields if Literal not in map(origin_of, types_within(field.kind)))
+        return {field.name: shape.value_of(record, field) for field in fields}
+    return record if isinstance(record, dict) else {}
+
 
 def pair_equal(old: Mapping[Place, Part], new: Mapping[Place, Part]) -> Pairs:
     """Pair the items that have the same JSON: first those in the same place, and then the others in order."""
@@ -58,65 +88,39 @@ def pair_equal(old: Mapping[Place, Part], new: Mapping[Place, Part]) -> Pairs:
     return pairs
 
 
-def pair_by_keys(old: Mapping[Place, Part], new: Mapping[Place, Part]) -> Pairs:
-    """Pair the objects that alone have some value in a field. A field counts for as many objects as it pairs.
+def find_originals(old: Mapping[Place, Part], new: Mapping[Place, Part]) -> dict[Place, set[Place]]:
+    """Return, for each new item, the old items to which its evidence points. What several old ones have is none."""
+    owners = defaultdict(list)
+    for place, part in old.items():
+        for value in part.evidence():
+            owners[value].append(place)
+    return {
+        place: {owners[value][0] for value in part.evidence() if len(owners[value]) == 1} for place, part in new.items()
+    }
 
-    Numbers and booleans are often equal by chance, so their field has to pair all objects of one side. A tie goes to
-    the same place if no item was added or removed, and then to the first field.
+
+def pair_copies(originals: Mapping[Place, set[Place]]) -> Pairs:
+    """Pair each new item that points to one old item, if no other points to that."""
+    claims = Counter(old_place for places in originals.values() for old_place in places)
+    sole = {place: next(iter(places)) for place, places in originals.items() if len(places) == 1}
+    return {place: old_place for place, old_place in sole.items() if claims[old_place] == 1}
+
+
+def drop_contradicted(
+    guesses: Pairs, old: Mapping[Place, Part], new: Mapping[Place, Part], originals: Mapping[Place, set[Place]]
+) -> Pairs:
+    """Return the guesses against which nothing speaks.
+
+    Evidence for another pair does. So does the loss of all strings that set an item with several fields apart.
     """
-    old_owners = _sole_owners(old)
-    votes: Counter[tuple[Place, Place]] = Counter()
-    for name, owners in _sole_owners(new).items():
-        texts = [text for text in owners if text in old_owners[name]]
-        if len(texts) < min(len(old), len(new)):
-            texts = [text for text in texts if text[:1] in b'"[{']
-        votes.update({(owners[text], old_owners[name][text]): len(texts) for text in texts})
-    has_same_places = old.keys() == new.keys()
-    pairs: Pairs = {}
-    free = set(old)
-    for place, old_place in sorted(votes, key=lambda pair: (-votes[pair], has_same_places and pair[0] != pair[1])):
-        if place not in pairs and old_place in free:
-            pairs[place] = old_place
-            free.remove(old_place)
-    return pairs
+    claimed = set().union(*originals.values())
+    counts = Counter(string for part in old.values() for string in part.strings())
 
+    def is_possible(place: Place, old_place: Place) -> bool:
+        if originals[place] or old_place in claimed:
+            return old_place in originals[place]
+        item = old[old_place]
+        own = {string for string in item.strings() if counts[string] == 1} or item.strings()
+        return not own or len(members_of(item.text)) == 1 or bool(own & new[place].strings())
 
-def _sole_owners(parts: Mapping[Place, Part]) -> defaultdict[str, dict[bytes, Place]]:
-    """Return, by property and by JSON, the place of the only object that has this value."""
-    places_by_trait = defaultdict(list)
-    for place, part in parts.items():
-        for trait in part.traits().items():
-            places_by_trait[trait].append(place)
-    owners: defaultdict[str, dict[bytes, Place]] = defaultdict(dict)
-    for (name, text), places in places_by_trait.items():
-        if len(places) == 1:
-            owners[name][text] = places[0]
-    return owners
-
-
-def is_unrelated(old: Part, new: Part) -> bool:
-    """Return whether a mutable object with several fields was replaced by one that keeps none of its values."""
-    if old.layout is None or _is_frozen(type(old.value)) or not is_object(old.text) or len(old.layout.parts) < 2:
-        return False
-    if isinstance(old.value, dict) and len(old.layout.object_ids()) > 1:  # The objects within it are judged singly.
-        return False
-    return old.traits().items().isdisjoint(new.traits().items())
-
-
-def _is_frozen(kind: Any) -> bool:
-    if issubclass(kind, msgspec.Struct):
-        return bool(kind.__struct_config__.frozen)
-    return kind.__hash__ not in (None, object.__hash__)
-
-
-def shares_a_value(old: Part, new: Part) -> bool:
-    """Return whether two objects have the very same value in a field, other than one that Python shares anyway."""
-    old_values, new_values = _values_of(old.value), _values_of(new.value)
-    shared = (old_values[name] for name in old.traits() if old_values.get(name, old) is new_values.get(name))
-    return any(not isinstance(value, int | Enum) and not (type(value) is str and len(value) < 2) for value in shared)
-
-
-def _values_of(record: Any) -> Mapping[str, Any]:
-    if shape := shape_of(type(record)):
-        return {field.name: shape.value_of(record, field) for field in shape.fields}
-    return record if isinstance(record, dict) else {}
+    return {place: old_place for place, old_place in guesses.items() if is_possible(place, old_place)}

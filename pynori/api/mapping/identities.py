@@ -2,6 +2,7 @@
 
 **Invariant:** an object that was read from a document is merged with its own stored JSON, wherever in that document it
 is now. Only an object that was not read from it can get the stored JSON of another, as its copy (`copies.py`).
+An item's unknown properties follow identity, equality or unambiguous evidence. Any other outcome gives a warning.
 
 Values without a layout, such as numbers and sets, are merged by their texts (`merging.py`).
 """
@@ -9,6 +10,7 @@ Values without a layout, such as numbers and sets, are merged by their texts (`m
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -20,7 +22,17 @@ from pynori.api.mapping.layouts import Layout, Place, layout_of
 from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.merging import merged_members, merged_text
 from pynori.api.mapping.origins import Origin, is_list, is_object, texts_of_items
+from pynori.api.mapping.shapes import shape_of
 from pynori.api.values import to_json
+from pynori.runtime.reporting.callers import warn_caller
+
+
+def holds_objects(value: object) -> bool:
+    """Return whether a value is a list, a tuple or a dict with an instance of a class among its items."""
+    if not isinstance(value, list | tuple | dict):
+        return False
+    kinds: set[type] = set(map(type, value.values() if isinstance(value, dict) else value))
+    return any(map(shape_of, kinds))
 
 
 class Baseline(NamedTuple):
@@ -40,6 +52,13 @@ class Baseline(NamedTuple):
         origin = Origin.of_document(self.stored, self.before, type(self.layout.value))
         root = Part(msgspec.Raw(to_json(after)), layout_of(value))
         return members_of(_Merge(origin, self.layout, root).run())
+
+    def with_equal_items(self, names: Sequence[str], text: msgspec.Raw) -> msgspec.Raw:
+        """Return the JSON of a list or a dict assigned to a path, with the unknown properties of equal items."""
+        if self.layout is None or not (is_list(text) or is_object(text)):
+            return text
+        origin = Origin.of_document(self.stored, self.before, type(self.layout.value))
+        return _Merge(origin, self.layout, Part(text, Layout(None, {}))).assign(names)
 
 
 class _Read(NamedTuple):
@@ -84,6 +103,22 @@ class _Merge:
     def run(self) -> msgspec.Raw:
         return self._merge(self._read_root, self._root)
 
+    def assign(self, names: Sequence[str]) -> msgspec.Raw:
+        """Return the JSON to store if the new value is the list or the dict at a path, and only equality counts."""
+        read = self._read_root
+        for name in names:
+            if name not in read.inner:
+                return self._root.text
+            read = read.inner[name]
+        parts = _parts_of(self._root)
+        pairs = copies.pair_equal({place: item.part for place, item in read.inner.items()}, parts)
+        self._warn_of_doubts(read, pairs, {}, len(pairs) < len(parts))
+        texts = {place: part.text for place, part in parts.items()}
+        for place, old_place in pairs.items():
+            if self._unknown_names(read.inner[old_place]):
+                texts[place] = read.inner[old_place].origin.stored
+        return msgspec.Raw(to_json(list(texts.values()) if is_list(self._root.text) else texts))
+
     def _merge(self, read: _Read | None, new: Part) -> msgspec.Raw:
         """Return the JSON to store for a value. `read` is what it was read as or copied from, if anything."""
         parts = _parts_of(new)
@@ -116,43 +151,79 @@ class _Merge:
             return sources
         unknown = {place: part for place, part in parts.items() if place not in sources}
         if is_list(new.text) or isinstance(new.value, dict):
-            pairs = _pair_items(read, new, parts, unknown)
+            pairs = self._pair_items(read, parts, unknown) if unknown else {}
         else:
             pairs = {name: name for name in unknown if name in read.inner}
         for place, old_place in pairs.items():
             old = read.inner[old_place]
             has_moved = is_object(old.part.text) and id(old.part.value) in self._remaining_ids
-            if not has_moved or copies.shares_a_value(old.part, parts[place]):
+            if not has_moved or old.part.evidence() & parts[place].evidence():
                 sources[place] = old
         return sources
 
+    def _pair_items(self, read: _Read, parts: dict[Place, Part], unknown: dict[Place, Part]) -> Pairs:
+        """Find the originals of the `unknown` items of a list or a dict: by evidence, equality, and then place."""
+        items = {place: item.part for place, item in read.inner.items()}
+        staying = {id(part.value) for place, part in parts.items() if place not in unknown}
+        old = {place: part for place, part in items.items() if id(part.value) not in staying}
+        if not old:
+            return {}
+        new = dict(unknown)
 
-def _pair_items(read: _Read, whole: Part, parts: dict[Place, Part], unknown: dict[Place, Part]) -> Pairs:
-    """Find the originals of the `unknown` items of a list or a dict: by their values, and then by their places."""
-    staying_ids = {id(part.value) for place, part in parts.items() if place not in unknown}
-    old = {place: item.part for place, item in read.inner.items() if id(item.part.value) not in staying_ids}
-    new = dict(unknown)
-    pairs: Pairs = {}
+        def take(found: Pairs) -> Pairs:
+            for place, old_place in found.items():
+                del new[place], old[old_place]
+            return found
 
-    def take(found: Pairs) -> None:
-        for place, old_place in found.items():
-            pairs[place] = old_place
-            del new[place], old[old_place]
+        originals = copies.find_originals(items, new)
+        pairs = take({place: source for place, source in copies.pair_copies(originals).items() if source in old})
+        is_dict = is_object(read.part.text)
+        if is_dict:  # A scalar belongs to its key.
+            pairs |= take({key: key for key in new if key in old and not (new[key].layout or old[key].layout)})
+        equal = take(copies.pair_equal(old, new))
+        by_place = {key: key for key in new if key in old} if is_dict else _pair_in_order(old, new)
+        guesses = copies.drop_contradicted(by_place, items, new, originals)
+        doubtful = {place: read.inner[place] for place in (*old, *equal.values())}
+        self._warn_of_doubts(read._replace(inner=doubtful), equal, guesses, bool(new))
+        return pairs | equal | guesses
 
-    if is_object(whole.text):  # A scalar belongs to its key.
-        take({key: key for key, part in new.items() if key in old and not (part.layout or old[key].layout)})
-    take(copies.pair_equal(old, new))
-    take(copies.pair_by_keys(old, new))
-    if is_object(whole.text):
-        by_place = {key: key for key in new if key in old}
-    elif len(old) == len(new) or list(new)[: len(old)] == list(old):
-        by_place = dict(zip(new, old, strict=False))
-    else:
-        return pairs
-    # A comprehension that copies every item may change all of their values.
-    is_rebuilt = not staying_ids and whole.value is not read.part.value
-    is_mapped = is_rebuilt and all(place == old_place for place, old_place in pairs.items())
-    for place, old_place in by_place.items():
-        if is_mapped or not copies.is_unrelated(old[old_place], new[place]):
-            pairs[place] = old_place
-    return pairs
+    def _warn_of_doubts(self, read: _Read, equal: Pairs, guesses: Pairs, has_new_items: bool) -> None:
+        """Warn of the unknown properties of each vanished item for which another object may stand."""
+        paired, guessed = set(equal.values()), set(guesses.values())
+        twins = {bytes(read.inner[place].part.text): read.inner[place] for place in paired}
+        kept: set[str] = set()
+        dropped: set[str] = set()
+        for place in read.inner.keys() - paired:
+            item = read.inner[place]
+            twin = twins.get(bytes(item.part.text), item)
+            if place in guessed:
+                if is_object(item.part.text):  # The items of an inner list are judged singly.
+                    kept |= self._unknown_names(item)
+            elif has_new_items or twin.origin.stored != item.origin.stored:
+                dropped |= self._unknown_names(item)
+                kept |= set() if twin is item else self._unknown_names(twin)
+        for names, outcome in ((kept, "given to the object in its place"), (dropped, "dropped")):
+            if names:
+                warn_caller(
+                    f"it is unclear which object stands for a stored item, so its unknown properties {sorted(names)} "
+                    f"are {outcome}. Declare them, change the item in place in an update function, or remove and add "
+                    "items in separate writes.",
+                    UserWarning,
+                )
+
+    def _unknown_names(self, read: _Read) -> set[str]:
+        """Return the unknown properties at any depth of a value, except in objects that are still in the document."""
+        if id(read.part.value) in self._remaining_ids:
+            return set()
+        names: set[str] = set().union(*map(self._unknown_names, read.inner.values()))
+        if is_object(read.origin.stored) and is_object(read.origin.before):
+            shape = shape_of(type(read.part.value))
+            declared = {CLASS, *members_of(read.origin.before), *(shape.by_name if shape else ())}
+            names |= members_of(read.origin.stored).keys() - declared
+        return names
+
+
+def _pair_in_order(old: dict[Place, Part], new: dict[Place, Part]) -> Pairs:
+    """Pair the remaining items of a list in order, if they are equally many or the further ones come last."""
+    is_aligned = len(old) == len(new) or list(new)[: len(old)] == list(old)
+    return dict(zip(new, old, strict=False)) if is_aligned else {}

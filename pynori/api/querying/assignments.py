@@ -5,7 +5,8 @@ fields, and in sessions. Constants for top-level fields otherwise take the simpl
 
 An assigned field is replaced as a whole, so unknown properties inside its old value are lost. But a value that is
 copied from another field, and an item that stays in its list, keep their stored JSON. For that, each computed value
-reports its *source* in the stored document (`mapping/origins.py`).
+reports its *source* in the stored document (`mapping/origins.py`). In a constant list or dict of objects, an item
+stays if it equals a stored one.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from pynori.api.computed import Computed, computed, source_of, value_under
 from pynori.api.document import METADATA, Members, members_of
 from pynori.api.mapping import codec
 from pynori.api.mapping.converters import converted_field
-from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.origins import Origin, Source, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of, types_within
@@ -87,6 +88,8 @@ class Assignments:
 
     def _apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         baseline = Baseline(stored, model.dump(record))
+        has_objects = any(holds_objects(value) for _, _, value in self.values)
+        layout = model.layout(record, stored, baseline.before) if has_objects else None
         placed = self._assign(record, Origin.of_document(stored, baseline.before, type(record)))
         after = model.dump(record)
         merged = baseline.merged(after, record)
@@ -114,6 +117,10 @@ class Assignments:
             # A constant may stand for a value of another type, as a dict does for an object. Store it as the class
             # writes it.
             members = _with_values(members, model.reread(members, id), [new for new in placed if new.is_given])
+        for new in placed:
+            if layout and new.is_given and holds_objects(new.value) and (text := _text_at(members, new.names)):
+                text = baseline._replace(layout=layout).with_equal_items(new.names, text)
+                members = _with_text(members, new.names, text)
         return members
 
     def _assign(self, record: Any, root: Origin) -> list[_AssignedValue]:

@@ -18,6 +18,7 @@ from pynori import limits
 from pynori.api.backend import Command, Transaction, pause_ms
 from pynori.api.document import METADATA, Members, body_of, members_of, stored_members
 from pynori.api.mapping.codec import CLASS
+from pynori.api.mapping.identities import holds_objects
 from pynori.api.querying import ordering
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, next_count
@@ -59,6 +60,7 @@ class Update:
         self._change = change
         self._fields = fields
         is_uniform = change is None and METADATA not in fields and all(map(documents.model.is_plain, fields))
+        is_uniform = is_uniform and not any(map(holds_objects, fields.values()))
         self._names = [documents.model.field(name).name for name in fields] if is_uniform else []
         self._texts: Members = {}  # The JSON of the new values, once the first document has shown it.
 
