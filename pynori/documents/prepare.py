@@ -27,7 +27,7 @@ from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Holder, Lock
-from pynori.documents.other_shards import DeferredReads
+from pynori.documents.other_shards import DeferredReads, ForeignConflict
 from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import (
@@ -74,6 +74,10 @@ from pynori.runtime.time.clock import Clock
 
 RETRY_TURN_MS: Final = 1_000  # How long the retries of one request may hold up the other patches.
 NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailable, DocumentLocked)
+
+
+class _OutdatedRead(ConcurrencyError):
+    """A request has failed, but perhaps only because of what it has read."""
 
 
 class Preparer:
@@ -213,7 +217,7 @@ class Preparer:
                 await self._prepare(request, above)
                 await gil.run(request.is_large, partial(append, batch, request))
             except BaseException as error:
-                depends = above.saw_unwritten or self._is_on_its_way(above)
+                depends = above.saw_unwritten or self._is_on_its_way(above) or isinstance(error, _OutdatedRead)
                 if depends and isinstance(error, Exception):
                     # It may have failed because of changes that are never written, so it is tried again first in the
                     # next group.
@@ -275,7 +279,11 @@ class Preparer:
                         request.clear()
                         self._waiting.append(request)
                         return
-                batch = await self._prepare_locked(request)
+                try:
+                    batch = await self._prepare_locked(request)
+                except _OutdatedRead as error:
+                    refusal = error
+                    continue
                 try:
                     # Nothing was awaited since the lock ended, so no write that waited for it comes first.
                     results = await submit(batch, skips_validation=True) if len(batch) else []
@@ -316,7 +324,7 @@ class Preparer:
 
     def _is_lost_race(self, request: PatchRequest, refusal: PynoriError) -> bool:
         """Return whether the writer has refused a request only because something that it read has changed."""
-        return isinstance(refusal, CounterMoved) or (
+        return isinstance(refusal, CounterMoved | _OutdatedRead) or (
             isinstance(refusal, ConcurrencyError) and self._has_moved(request, refusal)
         )
 
@@ -344,13 +352,34 @@ class Preparer:
             await self._prepare_commands(request, view)
             if view.foreign is not None and view.foreign.is_lacking:
                 raise WrongShard("the batch needs a document of another shard that could not be read")
-            if request.simple:
+            if request.simple or self._confirms_all_reads:
                 request.simple += view.take_checks()
                 request.read_checks = read_checks(self._database, view)
         except EngineError as error:
             raise from_engine(error) from error
+        except PynoriError:
+            if self._confirms_all_reads and not view.saw_unwritten and request.tries_left > 0:
+                await self._confirm_reads(request, view)
+            raise
         finally:
             request.rested_on = view.rested_on
+
+    @property
+    def _confirms_all_reads(self) -> bool:
+        """Whether that goes for requests without a write too. In a strong shard, they may have seen half of a batch."""
+        return self._database.neighbours is not None and self._database.neighbours.is_strong
+
+    async def _confirm_reads(self, request: PatchRequest, view: PreparedView) -> None:
+        """Raise _OutdatedRead unless the documents that a failed request has read are unchanged and not locked."""
+        assert self._database.neighbours is not None
+        read_vectors = dict(view.rested_on.values())
+        documents = await self._database.neighbours.fetch(list(read_vectors), has_json=False)
+        for read_vector, document in zip(read_vectors.values(), documents, strict=True):
+            if not isinstance(document, ForeignConflict) and read_vector != (
+                document.change_vector if document else ""
+            ):
+                request.tries_left -= 1
+                raise _OutdatedRead("a document has changed since the patch read it")
 
     async def _prepare_commands(self, request: PatchRequest, view: PreparedView) -> None:
         """Prepare each command of a request in turn.

@@ -29,6 +29,7 @@ from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 NEVER_EXPIRED = b"\xff" * 8  # in the place of the etag in a name that the writer must never refuse as too old
+CLUSTER_WIDE = NEVER_EXPIRED + b"c"  # begins the names that a strong database makes from a `raft-request-id`
 SHARED_NUMBER_MIN = 1 << 63  # The names of a strong database begin with such a number (`shared_ids.py`).
 # The writer evicts above 32 MiB, and a receipt has about 8 MiB at most. So more than this remains until they expire.
 _EVICTION_SIZE_BYTES_MIN = 20 << 20
@@ -258,6 +259,22 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
             if value[-1] and (receipt := find(snapshot, name)):
                 pieces += (_ENTRY.pack(name, len(receipt)), receipt)
         start = records[-1][0] + b"\0"
+    return b"".join(pieces)
+
+
+@with_our_errors
+def cluster_wide_since(snapshot: DocumentSnapshot, etag: int) -> bytes:
+    """Return the receipts of cluster-wide batches that were stored at an etag or later, as `outgoing` does."""
+    start = _BY_ETAG + etag.to_bytes(8, "big")
+    name_offset = len(start)
+    pieces: list[bytes] = []
+    while keys := [
+        key for key, _ in backup_records(snapshot, False, start, GIL_STEP_ITEMS) if key.startswith(_BY_ETAG)
+    ]:
+        for name in (key[name_offset:] for key in keys):
+            if name.startswith(CLUSTER_WIDE) and (receipt := find(snapshot, name)):
+                pieces += (_ENTRY.pack(name, len(receipt)), receipt)
+        start = keys[-1] + b"\0"
     return b"".join(pieces)
 
 

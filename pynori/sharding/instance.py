@@ -36,7 +36,7 @@ from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
-from pynori.sharding import departures
+from pynori.sharding import departures, inherited_receipts
 from pynori.sharding.contents import copy_contents
 from pynori.sharding.copy_guard import CopyGuard
 from pynori.sharding.cuts import Pause
@@ -79,6 +79,7 @@ class ShardInstance(ABC):
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
         self._locks = database.locks
         self._departures = departures.Departures(database, shards)
+        self._receipts = inherited_receipts.InheritedReceipts(database, shards)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
         self._is_fenced = False
@@ -345,6 +346,11 @@ class ShardInstance(ABC):
     async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
         for source in sources:
             await self._departures.adopt(Instance(*source), self.shard.buckets)
+            if self.shards.map.is_strong:
+                await self._receipts.adopt(Instance(*source))
+
+    def serve_receipts(self, known_etags: dict[str, int]) -> Awaitable[tuple[str, int, bytes]]:
+        return inherited_receipts.serve(self._database, known_etags)
 
     def serve_copy_pause(self) -> str | None:
         return self._copy_guard.pause

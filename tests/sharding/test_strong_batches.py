@@ -215,3 +215,35 @@ def test_another_member_repeats_the_results_of_all_shards(cluster, accounts, scr
     cluster.wait(FAILOVER_S)
     assert db.ask("POST", "/bulk_docs", body, requestId=request_id)["Results"] == first["Results"]
     assert balances(db, payer, payee) == [95, 5]
+
+
+@pytest.mark.parametrize("otherwise", ["{}", "throw 'unpaid'"])
+def test_a_patch_that_would_write_nothing_does_not_read_past_a_lock(cluster, accounts, otherwise):
+    db, _, payee = accounts
+    with stopping_before(cluster, Coordinator, "_apply_all"):
+        start_transfer(cluster, *accounts)
+    script = f"if (this.Balance == 100) this.Balance = 7; else {otherwise}"
+    db.ask("PATCH", "/docs", {"Patch": {"Script": script}}, id=payee)
+    assert balances(db, payee) == [7]
+
+
+def test_a_posted_load_waits_only_for_its_own_documents(cluster, accounts):
+    db, _, payee = accounts
+    with stopping_before(cluster, Coordinator, "_apply_all"):
+        start_transfer(cluster, *accounts)
+    assert db.ask("POST", "/docs", {"Ids": [f"other${payee}"]}) is None
+    assert cluster.nodes[C].find(f"{NAME}$1").shard.instance.intent_count == 1
+    assert db.ask("POST", "/docs", {"Ids": [payee]})["Results"][0]["Balance"] == 100
+
+
+def test_the_results_of_a_large_part_survive_a_slow_response(cluster, accounts):
+    db, payer, payee = accounts
+    plain = Participant.apply
+
+    async def apply_slowly(*arguments, **keywords):
+        records = await plain(*arguments, **keywords)
+        await asyncio.sleep(2 if records else 0)
+        return records
+
+    with mock.patch.object(Participant, "apply", apply_slowly):
+        assert len(db.save(put(payer, {}), *(put(f"{number}${payee}", {}) for number in range(1_100)))) == 1_101

@@ -154,3 +154,17 @@ def test_replication_reaches_documents_that_batches_keep_locking(cluster, db, pl
     with Transfers([db.through(node) for node in cluster.nodes]):
         replicate(plain, db)
         wait_until(lambda: all(map(db.load, ids)))
+
+
+def test_a_repeated_cluster_wide_batch_is_applied_once_also_after_a_resharding(cluster):
+    body = {"Commands": [put("orders|", {})], "TransactionMode": "ClusterWide"}
+    with cluster.database(3, 3, Settings=STRONG) as db:
+
+        def send(node):
+            return db.through(node).send("POST", "/bulk_docs", body, **{"raft-request-id": "first order"})
+
+        assert {send(node).json["Results"][0]["@id"] for node in cluster.nodes * 3} == {"orders/1"}
+        db.reshard("divide", shards=2)
+        for reply in map(send, cluster.nodes):
+            assert reply.status == 201 or "the write is stored" in reply.json["Message"]
+        assert db.ask("GET", "/stats")["CountOfDocuments"] == 1

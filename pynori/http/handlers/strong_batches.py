@@ -203,6 +203,8 @@ class _StrongBatch:
         if not request.raft_request_id():
             raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
         await request_ids.void_name(self._opened.database, _receipt_name(request))
+        if (shard := self._opened.shard.instance) is not None:
+            shard.admit()  # Behind a fence, its successors may not hear that the id is void.
         if (receipt := _find_receipt(request)) is None:
             raise OutcomeNotKnown("the request id has expired")
         return await self.repeat(receipt)
@@ -224,7 +226,7 @@ class _StrongBatch:
         receipt = await request_ids.with_all_results(self._opened.database, _receipt_name(request), receipt)
         decode = partial(receipts.results_in, receipt, xxh3_64_of(request.body), self._opened.database.get)
         if (results := await gil.run(self._is_long, decode)) is None:
-            raise TimeoutExpired("the write is stored, but its result was too large to keep")
+            raise TimeoutExpired("the write is stored, but its results are not kept")
         return await self._respond(results)
 
     async def _respond(self, results: Sequence[Any]) -> Response:
@@ -265,7 +267,7 @@ def _loaded_version(command: Put | Delete) -> str | None:
 
 def _receipt_name(request: Request) -> bytes:
     """Return the name of a batch's receipt. A `raft-request-id` does not say how old it is."""
-    return receipts.NEVER_EXPIRED + sha256(request.raft_request_id().encode()).digest()[:16]
+    return receipts.CLUSTER_WIDE + sha256(request.raft_request_id().encode()).digest()[:15]
 
 
 def _find_receipt(request: Request) -> bytes | None:

@@ -4,12 +4,21 @@ from __future__ import annotations
 
 from functools import partial
 
+import msgspec
+
 from pynori.cluster.model.sharding import State
 from pynori.http.core.barriers import accepts_stale
 from pynori.http.core.request import Handler, Request, StrongRule
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.sharding.strong.instance import StrongShard
+
+
+class _PostedIds(msgspec.Struct, rename="pascal"):
+    ids: list[str | None] = []
+
+
+_decode_posted = msgspec.json.Decoder(_PostedIds | list[str | None]).decode
 
 
 def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
@@ -33,6 +42,13 @@ def _run_if_serving(instance: StrongInstance, run: Handler, request: Request) ->
 
 async def _read_after_batches(shard: StrongShard, run: Handler, request: Request) -> Answer:
     """Wait for the batches that lock the named documents, since other shards may already show their parts."""
-    has_ids_in_body = request.method == "POST" and request.route.path.endswith("/docs")
-    await shard.wait_for_batches(None if has_ids_in_body else [*request.texts("id"), *request.texts("docid")])
+    await shard.wait_for_batches([*request.texts("id"), *request.texts("docid"), *_posted_ids(request)])
     return await settle(run(request))
+
+
+def _posted_ids(request: Request) -> list[str]:
+    try:
+        posted = _decode_posted(request.body)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The handler judges the body.
+        return []
+    return list(filter(None, posted.ids if isinstance(posted, _PostedIds) else posted))

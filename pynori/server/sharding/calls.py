@@ -22,6 +22,7 @@ from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotReleva
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
+from pynori.sharding import inherited_receipts
 from pynori.sharding.eventual.instance import EventualShard
 from pynori.sharding.instance import COORDINATE_CALL, ShardInstance
 from pynori.sharding.strong import calls
@@ -185,6 +186,7 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("decision", EventualShard.serve_decision, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("departures", ShardInstance.serve_departures, Needs.OPEN),
+    (inherited_receipts.CALL, ShardInstance.serve_receipts, Needs.OPEN),
     ("adopt departures", ShardInstance.serve_adopt_departures, Needs.OPEN),
     ("fetch", lambda instance, *arguments: instance.serve_fetch(*arguments), Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),

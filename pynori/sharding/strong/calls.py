@@ -19,11 +19,15 @@ PATIENCE_S: Final = 1.0  # for one member's response, before the next is asked a
 
 
 async def call_any_member(shards: Shards, shard: Shard, name: str, *arguments: Any) -> Any:
-    """Return the first result of a call that may run any number of times. Raises ShardUnavailable."""
+    """Return the first result of a call that may run any number of times. Raises ShardUnavailable.
+
+    None counts only when no other call is running, since that one may have done the work and have its results.
+    """
     present = shards.map.group(shard.name) or shard
     nodes = list(dict.fromkeys([*shards.nodes_of(present), *present.topology.instances]))
     running: list[asyncio.Future[Any]] = []
     reason = "no member responds"
+    has_succeeded = False
     try:
         while nodes or running:
             if nodes:
@@ -35,12 +39,18 @@ async def call_any_member(shards: Shards, shard: Shard, name: str, *arguments: A
                 break
             for call in [call for call in running if call in ended]:
                 running.remove(call)
-                if not isinstance(error := call.exception(), PynoriError):
+                if isinstance(error := call.exception(), PynoriError):
+                    reason = error.message
+                elif call.result() is not None:
                     return call.result()
-                reason = error.message
+                else:
+                    has_succeeded = True
+                    nodes.clear()
     finally:
         for call in running:
             _discard(call)
+    if has_succeeded:
+        return None
     raise ShardUnavailable(f"{shard.title} is unavailable ({reason})")
 
 

@@ -151,7 +151,9 @@ class Coordinator:
     async def _apply_all(self, attempt: _Attempt, timestamp: int) -> dict[int, list[bytes]]:
         """Have the other shards apply their parts, and return the records of their results by shard number."""
         shards = attempt.asked.values()
-        applying = (calls.call_any_member(self._shards, shard, calls.APPLY, attempt.id, timestamp) for shard in shards)
+        is_late = False
+        arguments = (attempt.id, timestamp, is_late)
+        applying = (calls.call_any_member(self._shards, shard, calls.APPLY, *arguments) for shard in shards)
         records = {}
         for shard, outcome in zip(shards, await asyncio.gather(*applying, return_exceptions=True), strict=True):
             if not isinstance(outcome, list):

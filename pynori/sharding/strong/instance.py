@@ -253,8 +253,8 @@ class StrongShard(ShardInstance):
         except Unavailable as error:  # The lock may be taken, so no other member must get the part under this id.
             raise ShardMoved(error.message) from error
 
-    def serve_apply(self, id: bytes, timestamp: int) -> Awaitable[list[bytes] | None]:
-        return self._run_uninterrupted(self._participant.apply(id, timestamp))
+    def serve_apply(self, id: bytes, timestamp: int, is_late: bool = True) -> Awaitable[list[bytes] | None]:
+        return self._run_uninterrupted(self._participant.apply(id, timestamp, is_late))
 
     def serve_drop(self, id: bytes) -> Awaitable[None]:
         return self._run_uninterrupted(self._participant.drop(id))

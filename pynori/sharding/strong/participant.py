@@ -104,15 +104,18 @@ class Participant:
         await gil.run(part.is_large, partial(confirm_extensions, self._database, part))
         return self._database.next_timestamp()
 
-    async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
-        """Write a committed part unless that is done, and return its results if they are known."""
+    async def apply(self, id: bytes, timestamp: int, is_late: bool) -> list[bytes] | None:
+        """Write a committed part unless that is done, and return its results if they are known.
+
+        `is_late` means that the caller is not the coordinator, which may still ask for the results.
+        """
         if not self._notes.names(INTENTS, id):
             await self._notes.catch_up()
         intent = self._notes.decode(INTENTS, id, Intent)
         if intent is None or (part := intent.part) is None:
             return self._kept_results(id)
         batch = _release_with(id, await gil.run(part.is_large, partial(part.batch, may_be_refused=False)))
-        if not part.is_large:  # A bulk insert would push the receipts of clients out.
+        if is_late or not part.is_large:  # A bulk insert would push the receipts of clients out.
             receipts.Receipt(_receipt_name(id), digest=0).add(batch)
         try:
             results = await self._database.submit_here(batch, timestamp=timestamp)

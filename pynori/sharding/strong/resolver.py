@@ -100,7 +100,7 @@ class Resolver:
             return
         home = None if intent.part is None else await self._find_group(intent.coordinator)
         if home is not None and (timestamp := await calls.call_any_member(self._shards, home, calls.SETTLE, id)):
-            await self._participant.apply(id, timestamp)
+            await self._participant.apply(id, timestamp, is_late=True)
         else:
             await self._participant.drop(id)
 
