@@ -126,6 +126,14 @@ def test_loads_and_includes_reach_beyond_the_context(db):
     assert list(db.query("from Things include Other", QueryParameters={"__shardContext": near})["Includes"]) == [far]
 
 
+def test_a_facet_setup_may_be_outside_the_context(db):
+    fill(db, DOCUMENTS)
+    context, setup = db.id_in(1), db.id_in(2, "facets/")
+    db.store({setup: {"Facets": [{"FieldName": "Kind"}]}}, "FacetSetups")
+    expected = rows(db, "from index ByKind select facet(Kind)", context)
+    assert rows(db, f"from index ByKind select facet(id('{setup}'))", context) == expected
+
+
 def test_a_query_works_while_another_shard_is_down(own_cluster):
     with own_cluster.database(3) as db:
         fill(db, DOCUMENTS)

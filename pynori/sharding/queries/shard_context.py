@@ -21,7 +21,7 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.request import QueryRequest
 from pynori.queries.sharding.part import reads_other_shards
-from pynori.rql.ast import is_id, walk
+from pynori.rql.ast import is_call, is_id, walk
 from pynori.rql.parser import parse
 
 _TEXTS_CACHED: Final = 1_024  # A program has few queries, apart from their parameters.
@@ -101,5 +101,7 @@ def _stays_in_shard(text: str) -> bool:
         query = parse(text)
     except InvalidQuery:
         return False
-    names_ids = query.where is not None and any(map(is_id, walk(query.where)))
+    fields = () if query.select is None else query.select.fields
+    facets = [field.expression for field in fields if is_call(field.expression, "facet")]  # may name a setup document
+    names_ids = any(is_id(node) for root in (query.where, *facets) if root is not None for node in walk(root))
     return not (names_ids or query.includes or reads_other_shards(query) or reads_cluster_state(text))
