@@ -292,8 +292,8 @@ class ShardInstance(ABC):
 
     async def has_prefix(self, prefix: str, matches: str, start: int) -> bool:
         shards = self.shards
-        if matches or start:
-            with suppress(PynoriError):  # A node of version 0.3.0 lacks this call.
+        if (matches or start) and not self.has_old_nodes:
+            with suppress(PynoriError):  # The coarser call waits for moves, and works on all versions.
                 return any(await shards.call_each(shards.map.all_shards(), "has pattern", prefix, matches, start))
         return any(await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), "has prefix", prefix)))
 

@@ -19,6 +19,7 @@ import msgspec
 from pynori_core.documents import EMPTY_FRAME, Batch, add_frame, merge_vectors
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import ShardMap
 from pynori.documents.contents import CONTENT_NAME
 from pynori.documents.export.frames import frame_of, id_of_item, read_frame, select_contents
@@ -55,6 +56,7 @@ def register(server: Server) -> None:
 
 async def get_parcel(orchestrator: Orchestrator) -> Response:
     """Return the round after `position`. Without one, only name the instances and tell whether they have items."""
+    orchestrator.request.server.state.require_upgraded("copies of sharded databases", Feature.SHARD_PARCELS)
     if position := orchestrator.request.text("position"):
         return _response(await _read_round(orchestrator, _parse_position(position)))
     results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), READ, {}, 1, ())
