@@ -108,6 +108,8 @@ def create(
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]
         say(f"{name} is on {names_of(members)}")
+        if len(members) < replication_factor:
+            say(f"It has fewer than {replication_factor} copies, because the cluster has too few nodes.")
         if mode or (len(members) > 1 and max(replication_factor, len(nodes)) > 1):
             consistency.say_choice(client, name)
 

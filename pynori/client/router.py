@@ -55,6 +55,7 @@ from pynori.errors import (
     Overloaded,
     PynoriError,
     RequestTimeout,
+    UnknownOutcome,
     WrongShard,
 )
 from pynori.runtime.net.address import Address
@@ -133,6 +134,12 @@ class Router:
         """
         in_doubt: list[str] = []
         try:
+            try:
+                return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
+            except UnknownOutcome as error:  # The node has forwarded it to a member that it now avoids.
+                if is_once or not self.is_strong or self._shards is None:
+                    raise
+                in_doubt.append(str(error))
             return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
         except PynoriError as error:
             if not (writes and in_doubt):

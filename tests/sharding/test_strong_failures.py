@@ -8,6 +8,7 @@ from contextlib import suppress
 from http.client import HTTPException
 from random import Random
 
+import pynori
 from pynori.drill.append_history import Outcome
 from pynori.drill.strong_clients import Response, StrongClients
 from tests.sharding.databases import Refused
@@ -71,3 +72,18 @@ def test_transfers_are_strictly_serializable_and_go_on_without_any_one_node(own_
     wait_until(lambda: perform(clients.read_everything(), db.through(frozen)))
     assert clients.problems() == []
     assert db.status()["LastResharding"]["Outcome"] == "Completed"
+
+
+def test_writes_with_unique_values_go_on_beside_a_frozen_node(own_cluster):
+    db = own_cluster.create(3, 3, Settings=STRONG)
+    frozen = own_cluster.nodes[1]
+    with pynori.open([f"{node.url}/{db.name}" for node in own_cluster.nodes]) as database:
+        users = database.collection("Users", unique=["address"])
+        users.put({"address": "first"})
+        frozen.process.send_signal(signal.SIGSTOP)
+        try:
+            with ThreadPoolExecutor(8) as pool:
+                list(pool.map(lambda number: users.put({"address": str(number)}), range(16)))
+            assert len(users) == 17
+        finally:
+            frozen.process.send_signal(signal.SIGCONT)
