@@ -20,6 +20,7 @@ from pynori import Document, Migration, Rename, limits
 from pynori.api.migrations.state_values import StateCodec
 from pynori.errors import AlreadyExists, InvalidArgument
 
+FACTOR = 2
 KEYS = [1, 1.0, True, "1", None, (1, "a"), date(2020, 1, 1), "2020-01-01", Decimal("0.10"), 0.1, UUID(int=1), b"1"]
 AUTUMN = datetime(2020, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
 SCALARS = [*KEYS, 2**80, float("inf"), "\ud800", Fraction(1, 3), time(1, tzinfo=UTC), timedelta(-1, 2, 3), AUTUMN]
@@ -326,3 +327,34 @@ def test_a_rename_with_wrong_paths_is_noticed(memory, monkeypatch):
     assert rows.migrate(Rename("a", "b"), name="again") == 0
     with pytest.warns(UserWarning, match="neither field"):
         memory.migrate([Migration("typo", "Rows", Rename("x", "y"))])
+
+
+def scale(number):
+    return number * FACTOR
+
+
+def test_a_function_that_differs_in_punctuation_or_a_global_is_not_skipped(memory, monkeypatch):
+    def dashes(row):
+        row["phone"] = row["phone"].replace("-", "")
+
+    def spaces(row):
+        row["phone"] = row["phone"].replace(" ", "")
+
+    def double(row):
+        row["n"] = scale(row["n"])
+
+    def triple(row):
+        row["n"] = scale(row["n"])
+
+    rows = memory.collection("Rows")
+    id = rows.put({"phone": "1-2 3", "n": 1})
+    rows.migrate(dashes)
+    rows.migrate(double)
+    with pytest.warns(UserWarning, match="is skipped"):
+        rows.migrate(triple)
+    monkeypatch.setitem(globals(), "FACTOR", 3)
+    for function in (spaces, triple):
+        with pytest.warns(UserWarning, match="runs as a new one") as caught:
+            rows.migrate(function)
+        assert caught[0].filename == __file__
+    assert rows[id] == {"phone": "123", "n": 6}

@@ -11,6 +11,7 @@ from typing import Any, Final
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
+from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.history import Record, is_renamed, read_history, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
@@ -63,12 +64,7 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     record = _read_record(documents.database, migration)
     if record.finished and not record.marks:
         return 0
-    if not is_named and record == Record() and (former := _find_former_name(documents.database, migration)):
-        message = (
-            f"the migration '{migration.name}' has the code of '{former}', which has finished, and is skipped. "
-            f"To run it again, pass a new name=. To skip it without this warning, pass name='{former}'."
-        )
-        warnings.warn(message, stacklevel=_CALLER_LEVEL - 1)
+    if not is_named and record == Record() and _has_run_under_another_name(documents.database, migration):
         return 0
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
@@ -78,11 +74,26 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     return runner.report.changed_count
 
 
-def _find_former_name(database: Connected, migration: Migration) -> str | None:
+def _has_run_under_another_name(database: Connected, migration: Migration) -> bool:
+    """Return whether a finished migration had exactly this function. Warn of that, and of one that may have had it."""
     history = read_history(database.backend)
-    return next(
-        (state.name for state, record in history if state.finished and is_renamed(migration, state, record)), None
-    )
+    alike = {state.name: record for state, record in history if state.finished and is_renamed(migration, state, record)}
+    if not alike:
+        return False
+    exact = exact_fingerprint_of(migration.change)
+    former = next((name for name, record in alike.items() if exact in (record.function or ())), None)
+    if former is None:
+        message = (
+            f"the migration '{migration.name}' resembles '{min(alike)}', which has finished, and runs as a new one. "
+            "When you rename a function, pass its former name as name=."
+        )
+    else:
+        message = (
+            f"the migration '{migration.name}' has the code of '{former}', which has finished, and is skipped. "
+            f"To run it again, pass a new name=. To skip it without this warning, pass name='{former}'."
+        )
+    warnings.warn(message, stacklevel=_CALLER_LEVEL)
+    return former is not None
 
 
 def _warn_of_missing_fields(database: Connected, change: object, report: MigrationReport) -> None:

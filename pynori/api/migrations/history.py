@@ -132,6 +132,6 @@ def _refuse_skipping(pending: Migration, previous_key: str, unlisted: list[tuple
 
 
 def is_renamed(pending: Migration, state: MigrationState, record: Record) -> bool:
-    """Return whether a new migration is a recorded one under another name."""
+    """Return whether a new migration may be a recorded one under another name."""
     is_same_collection = folded(state.collection) == folded(pending.collection)
     return is_same_collection and identify(pending.change) in (record.function or ())

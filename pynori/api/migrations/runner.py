@@ -23,6 +23,7 @@ from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify, takes_step
+from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
@@ -121,6 +122,7 @@ class Runner:
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
         self._fingerprint = identify(migration.change)
+        self._exact_fingerprint = exact_fingerprint_of(migration.change)
         self._lease = Lease(self._coordinated, migration, order)
         self._source = Source(self._coordinated, skips_conflicts=documents is not None)
         self._step_count_max = limits.MIGRATION_STEP_DOCUMENTS
@@ -296,6 +298,8 @@ class Runner:
             fields["runner"] = ""
             # Running the function may change its captured values, so record its fingerprint both before and now.
             fields["function"] = [self._fingerprint, identify(self._migration.change)]
+            if self._exact_fingerprint is not None:
+                fields["function"].append(self._exact_fingerprint)
         last = keys[-1] if keys else record.last
         self._lease.commit(transaction, through, last=last, changed=record.changed + changed_count, **fields)
         backlog.advance(len(keys))
