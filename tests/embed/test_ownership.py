@@ -16,10 +16,13 @@ def test_the_files_of_root_go_to_the_owner_but_the_targets_of_links_do_not(tmp_p
     pynori.open(folder).close()
     for path in (folder, *folder.rglob("*")):
         os.chown(path, OWNER, OWNER)
-    for name, link in (("soft", os.symlink), ("hard", os.link)):
+    (folder / "private").mkdir()
+    (folder / "private/key").touch()
+    for name, link in (("embedding.new", os.symlink), ("configuration.new", os.link)):
         (tmp_path / name).touch()
         link(tmp_path / name, folder / name)
     with pynori.open(folder) as db:
         db.put("rows/1", {"n": 1})
         db.put_index("ByNumber", "from row in docs.Rows select new { row.n }")
-    assert {path.name for path in folder.rglob("*") if path.stat().st_uid != OWNER} == {"soft", "hard"}
+    kept = {"embedding.new", "configuration.new", "private", "key"}
+    assert {path.name for path in folder.rglob("*") if path.stat().st_uid != OWNER} == kept
