@@ -155,7 +155,7 @@ def test_only_clear_copies_are_paired_without_a_warning(memory, library):
         baskets.update(1, lambda basket: basket.open.__setitem__(0, line(sku="rice", count=7)))
     assert read_notes(memory) == [0, 1]
     with pytest.warns(UserWarning, match="'note'.* dropped"):
-        baskets.update(1, lambda basket: basket.open.__setitem__(0, line(sku="salt", count=7)))
+        baskets.update(1, lambda basket: basket.open.__setitem__(0, line(sku="salt", count=8)))
     assert read_notes(memory) == [None, 1]
 
 
@@ -191,3 +191,34 @@ def test_edited_items_of_a_frame_keep_their_properties_without_a_warning(memory)
     frame["open"] = frame["open"].map(lambda lines: [line | {"count": 5} for line in lines])
     baskets.put_many(frame, id="id", original=results)
     assert read_notes(memory) == [0, 1]
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_copy_that_changes_its_only_string_keeps_its_properties(memory, library):
+    _, replace = LIBRARIES[library]
+    _, baskets = put_basket(memory, library)
+    with pytest.warns(UserWarning, match="'note'.* given to"):
+        baskets.update(1, lambda basket: replace(basket, open=[replace(x, sku=x.sku.upper()) for x in basket.open]))
+    assert read_notes(memory) == [0, 1]
+
+
+def test_a_frozen_copy_that_shares_only_defaults_keeps_its_properties(memory):
+    line = dataclasses.make_dataclass("Line", [("sku", str), ("count", int, 1)], frozen=True)
+    put_basket(memory, "dataclass", ["rice"])
+    kind = dataclasses.make_dataclass("Basket", [("open", list[line])])
+    with pytest.warns(UserWarning, match="'note'.* given to"):
+        memory.collection(kind).update(1, lambda basket: kind([dataclasses.replace(basket.open[0], sku="RICE")]))
+    assert read_notes(memory) == [0]
+
+
+def test_an_assigned_dict_does_not_pass_properties_to_another_key(memory):
+    line, baskets = put_basket(memory, "dataclass")
+    with pytest.warns(UserWarning, match="'note'.* dropped"):
+        baskets.update(1, named={"y": line("rice", 1)})
+    assert memory.get("baskets/1")["named"] == {"y": {"sku": "rice", "count": 1}}
+
+
+def test_equal_items_that_change_places_take_their_properties_along(memory):
+    _, baskets = put_basket(memory, "dataclass", ["tea", "tea"])
+    baskets.update(1, lambda basket: basket.open.reverse())
+    assert read_notes(memory) == [1, 0]

@@ -111,7 +111,8 @@ def drop_contradicted(
 ) -> Pairs:
     """Return the guesses against which nothing speaks.
 
-    Evidence for another pair does. So does the loss of all strings that set an item with several fields apart.
+    Evidence for another pair does. So does the loss of all strings that set an item with several fields apart,
+    unless that is its only change and it stays in its place.
     """
     claimed = set().union(*originals.values())
     counts = Counter(string for part in old.values() for string in part.strings())
@@ -120,7 +121,25 @@ def drop_contradicted(
         if originals[place] or old_place in claimed:
             return old_place in originals[place]
         item = old[old_place]
+        if place == old_place and _has_one_edit(item, new[place]):
+            return True
         own = {string for string in item.strings() if counts[string] == 1} or item.strings()
         return not own or len(members_of(item.text)) == 1 or bool(own & new[place].strings())
 
     return {place: old_place for place, old_place in guesses.items() if is_possible(place, old_place)}
+
+
+def _has_one_edit(old: Part, new: Part) -> bool:
+    """Return whether two objects differ in one field, and either share a trait or can only be changed by copying."""
+    if type(old.value) is not type(new.value) or not (is_object(old.text) and is_object(new.text)):
+        return False
+    before, after = members_of(old.text), members_of(new.text)
+    if sum(before.get(name) != after.get(name) for name in before | after) != 1:
+        return False
+    return _is_frozen(type(old.value)) or not old.traits().items().isdisjoint(new.traits().items())
+
+
+def _is_frozen(kind: Any) -> bool:
+    if issubclass(kind, msgspec.Struct):
+        return bool(kind.__struct_config__.frozen)
+    return kind.__hash__ not in (None, object.__hash__)

@@ -18,7 +18,7 @@ import msgspec
 from pynori.api.document import Members, members_of
 from pynori.api.mapping import copies
 from pynori.api.mapping.copies import Pairs, Part
-from pynori.api.mapping.layouts import Layout, Place, layout_of
+from pynori.api.mapping.layouts import Layout, Place, has_same_objects, layout_of
 from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.merging import merged_members, merged_text
 from pynori.api.mapping.origins import Origin, is_list, is_object, texts_of_items
@@ -49,8 +49,12 @@ class Baseline(NamedTuple):
         """Return the properties to store for `value`, which its class writes as `after`."""
         if self.layout is None:
             return merged_members(self.stored, self.before, after)
+        layout = layout_of(value)
+        changed = (text for name, text in after.items() if self.before.get(name) != text)
+        if not any(b"{" in bytes(text) for text in changed) and has_same_objects(self.layout, layout):
+            return merged_members(self.stored, self.before, after)
         origin = Origin.of_document(self.stored, self.before, type(self.layout.value))
-        root = Part(msgspec.Raw(to_json(after)), layout_of(value))
+        root = Part(msgspec.Raw(to_json(after)), layout)
         return members_of(_Merge(origin, self.layout, root).run())
 
     def with_equal_items(self, names: Sequence[str], text: msgspec.Raw) -> msgspec.Raw:
@@ -112,6 +116,8 @@ class _Merge:
             read = read.inner[name]
         parts = _parts_of(self._root)
         pairs = copies.pair_equal({place: item.part for place, item in read.inner.items()}, parts)
+        if is_object(self._root.text):  # Equal values under different keys are different things.
+            pairs = {key: old_key for key, old_key in pairs.items() if key == old_key}
         self._warn_of_doubts(read, pairs, {}, len(pairs) < len(parts))
         texts = {place: part.text for place, part in parts.items()}
         for place, old_place in pairs.items():

@@ -34,6 +34,19 @@ class Layout(NamedTuple):
         return {id(self.value)}.union(*(part.object_ids() for part in parts if part))
 
 
+def has_same_objects(old: Layout | None, new: Layout | None) -> bool:
+    """Return whether two layouts have the very same objects at the same places."""
+    if old is None or new is None:
+        return old is new
+    if old.value is not new.value or len(old.parts) != len(new.parts):
+        return False
+    if isinstance(old.parts, list) and isinstance(new.parts, list):
+        return all(map(has_same_objects, old.parts, new.parts))
+    if isinstance(old.parts, dict) and isinstance(new.parts, dict) and list(old.parts) == list(new.parts):
+        return all(map(has_same_objects, old.parts.values(), new.parts.values()))
+    return False
+
+
 def layout_of(value: Any) -> Layout | None:
     """Return the layout of a value, or None if it has no object whose place in the JSON is known."""
     if type(value) in _SCALARS or registered(type(value)):
