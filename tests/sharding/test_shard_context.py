@@ -95,7 +95,10 @@ def test_a_selection_reads_and_writes_only_the_shards_of_its_context(db):
             assert session.where(Thing, shard_context=db.id_in(2)).count() == len(serials)
         assert selected.update(Kind="changed") == things.count("Kind = 'changed'") == len(serials)
         assert selected.delete() == len(serials)
-        opened.collection("Things").where(shard_context=db.id_in(1)).delete()
+        in_shard = opened.collection("Things").where(shard_context=db.id_in(1))
+        with pytest.raises(pynori.errors.InvalidArgument, match="also needs a condition"):
+            in_shard.delete()
+        in_shard.where("true").delete()
     assert {id for id in DOCUMENTS if db.load(id)} == documents_in(db, {0}).keys()
 
 

@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import LARGE_TABLES, SMALL_TABLES
@@ -22,14 +24,16 @@ def apply_entries(golden):
         COMMANDS[entry["name"], entry["version"]].apply(view, entry["fields"], index)
         state |= view.changes
         changes = {f"{table} {key}": value for (table, key), value in view.changes.items()}
-        if record := changes.get("records db"):
-            changes["records db"] = {field: record[field] for field in strong.OWN_FIELDS if field in record}
-            changes["records db"] |= {role: record["Topology"][role] for role in ("Members", "Rehabs")}
+        for key, record in changes.items():
+            if key.startswith("records ") and record:
+                changes[key] = {field: record[field] for field in (*strong.OWN_FIELDS, "Shard") if field in record}
+                changes[key] |= {role: record["Topology"][role] for role in ("Members", "Rehabs")}
         yield json.loads(json.dumps(changes, default=bytes.hex))
 
 
-def test_the_golden_commands_have_their_effects():
-    golden = json.loads(GOLDEN.read_text())
+@pytest.mark.parametrize("name", [GOLDEN.name, "5-strong-shards.json"])
+def test_the_golden_commands_have_their_effects(name):
+    golden = json.loads(GOLDEN.with_name(name).read_text())
     for entry, changes in zip(golden["entries"], apply_entries(golden), strict=True):
         assert changes == entry["changes"], entry["name"]
 

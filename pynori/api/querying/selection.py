@@ -201,6 +201,8 @@ class Selection(Generic[T]):
         With `writes`, refuse an ambiguous condition (`list_guard.py`), and read only current data.
         """
         documents, options = self._documents, self._documents.database.options
+        if writes and self._query.shard_context and not self._query.conditions:
+            raise InvalidArgument("a shard context is not a filter, so an update or a delete also needs a condition")
         conditions = self._query.conditions + more
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
