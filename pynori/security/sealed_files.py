@@ -21,7 +21,7 @@ def replace_file(path: Path, content: bytes, key: Key | None) -> None:
     """Durable when this returns; a crash leaves the old file or the new one. Raises: OSError."""
     require_own_files(path)
     temporary = path.with_suffix(".new")
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb") as file:
         if key is None:
             file.write(content)
         else:

@@ -26,3 +26,15 @@ def test_the_files_of_root_go_to_the_owner_but_the_targets_of_links_do_not(tmp_p
         db.put_index("ByNumber", "from row in docs.Rows select new { row.n }")
     kept = {"embedding.new", "configuration.new", "private", "key"}
     assert {path.name for path in folder.rglob("*") if path.stat().st_uid != OWNER} == kept
+
+
+def test_a_link_in_place_of_the_lock_is_not_followed(tmp_path: Path) -> None:
+    folder = tmp_path / "db"
+    pynori.open(folder).close()
+    unrelated = tmp_path / "unrelated"
+    unrelated.write_text("kept")
+    (folder / "lock").unlink()
+    (folder / "lock").symlink_to(unrelated)
+    with pytest.raises(pynori.errors.PynoriError, match="symbolic link"):
+        pynori.open(folder)
+    assert unrelated.read_text() == "kept"

@@ -44,6 +44,7 @@ cdef extern from "pynori_disk.h" nogil:
     void prefetch_descriptor "pyn_prefetch"(int descriptor, uint64_t offset, uint64_t size) noexcept
 
     int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD, AT_REMOVEDIR
+    int O_NOFOLLOW
     int POSIX_FADV_RANDOM, LOCK_SH, LOCK_EX, LOCK_NB
     int flock(int descriptor, int operation) noexcept
     int posix_fadvise(int descriptor, long long offset, long long size, int advice) noexcept
@@ -480,7 +481,7 @@ cdef int write_identity(int descriptor) noexcept nogil:
 
 cdef int real_lock(Disk* disk, const char* name, char* holder, size_t holder_size) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
-    cdef int descriptor = openat(real.directory, name, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+    cdef int descriptor = openat(real.directory, name, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
     if descriptor < 0:
         return errno
     cdef int result = lock_descriptor(descriptor)
@@ -760,7 +761,7 @@ cdef int create_in_place(Disk* disk) noexcept nogil:
         return EEXIST              # another process was faster
     real_unlink(disk, FIRST_JOURNAL_NAME)
     real_unlink(disk, SEALS_NAME)
-    descriptor = openat(real.directory, UNSETTLED_NAME, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
+    descriptor = openat(real.directory, UNSETTLED_NAME, O_RDWR | O_CREAT | O_NOFOLLOW | O_TRUNC | O_CLOEXEC, 0o600)
     if descriptor < 0:
         return errno
     close_descriptor(descriptor)

@@ -69,7 +69,7 @@ cdef void note_overwrite(Watch* watch) noexcept nogil:
     """Leave the marker, durably, before anybody learns of the overwrite. An empty file needs no free block."""
     cdef int marker
     if watch.kind != WATCH_JOURNAL and not atomic_load64(&watch.is_overwritten):
-        marker = openat(watch.directory, OVERWRITTEN_NAME, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+        marker = openat(watch.directory, OVERWRITTEN_NAME, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
         if marker >= 0:
             close_descriptor(marker)
             fsync(watch.directory)
