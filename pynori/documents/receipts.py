@@ -30,6 +30,7 @@ PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 NEVER_EXPIRED = b"\xff" * 8  # in the place of the etag in a name that the writer must never refuse as too old
 CLUSTER_WIDE = NEVER_EXPIRED + b"c"  # begins the names that a strong database makes from a `raft-request-id`
+_EVICTED_ELSEWHERE = CLUSTER_WIDE + bytes(15)  # A shard has this receipt if it may not have inherited all the others.
 SHARED_NUMBER_MIN = 1 << 63  # The names of a strong database begin with such a number (`shared_ids.py`).
 # The writer evicts above 32 MiB, and a receipt has about 8 MiB at most. So more than this remains until they expire.
 _EVICTION_SIZE_BYTES_MIN = 20 << 20
@@ -182,6 +183,8 @@ def shared_horizon(snapshot: DocumentSnapshot) -> int:
 
 def may_have_evicted(snapshot: DocumentSnapshot) -> bool:
     """Return whether a receipt whose time is not over may have been dropped for room."""
+    if find(snapshot, _EVICTED_ELSEWHERE) is not None:
+        return True
     return int.from_bytes((_value(snapshot, _TOTALS) or b"")[8:16], "little") > _EVICTION_SIZE_BYTES_MIN
 
 
@@ -267,7 +270,7 @@ def cluster_wide_since(snapshot: DocumentSnapshot, etag: int) -> bytes:
     """Return the receipts of cluster-wide batches that were stored at an etag or later, as `outgoing` does."""
     start = _BY_ETAG + etag.to_bytes(8, "big")
     name_offset = len(start)
-    pieces: list[bytes] = []
+    pieces = [_ENTRY.pack(_EVICTED_ELSEWHERE, len(VOID)), VOID] if may_have_evicted(snapshot) else []
     while keys := [
         key for key, _ in backup_records(snapshot, False, start, GIL_STEP_ITEMS) if key.startswith(_BY_ETAG)
     ]:

@@ -346,7 +346,7 @@ class ShardInstance(ABC):
     async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
         for source in sources:
             await self._departures.adopt(Instance(*source), self.shard.buckets)
-            if self.shards.map.is_strong:
+            if self.shards.map.has_been_strong:
                 await self._receipts.adopt(Instance(*source))
 
     def serve_receipts(self, known_etags: dict[str, int]) -> Awaitable[tuple[str, int, bytes]]:

@@ -14,12 +14,12 @@ from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.errors import ConcurrencyError, Overloaded
 from pynori.sharding.resharding import Resharding
-from pynori.sharding.strong import notes
+from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
 from pynori.sharding.strong.participant import Participant
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster, simulated_logs
 from tests.robustness.simulation.sharded_batches import create
-from tests.sharding.databases import put
+from tests.sharding.databases import Refused, put
 from tests.strong.clusters import STRONG
 
 A, B, C = range(3)
@@ -247,3 +247,32 @@ def test_the_results_of_a_large_part_survive_a_slow_response(cluster, accounts):
 
     with mock.patch.object(Participant, "apply", apply_slowly):
         assert len(db.save(put(payer, {}), *(put(f"{number}${payee}", {}) for number in range(1_100)))) == 1_101
+
+
+@pytest.mark.parametrize("name", [fences.fence_name("another group", 10**9), notes.CUT + b"1"])
+def test_an_unsharded_database_lifts_the_locks_that_came_with_its_files(cluster, name):
+    cluster.run(cluster.leader.databases.create({"DatabaseName": NAME, "Settings": STRONG}, 3))
+    cluster.run(notes.AgreedNotes(cluster.nodes[A].find(NAME).database).write(notes.LOCKS, name, fences.FENCE_BODY))
+    assert leftovers(cluster) == [name]
+    cluster.wait(FAILOVER_S)
+    assert leftovers(cluster) == []
+
+
+def test_only_the_first_write_waits_long_for_a_lock_that_stays(cluster, accounts):
+    db, _, payee = accounts
+    with stopping_before(cluster, Participant, "decide"):
+        start_transfer(cluster, *accounts)
+    began = cluster.time.now
+    for _ in range(4):
+        with pytest.raises(Refused, match="is locked"):
+            db.save(put(payee, {}))
+    assert cluster.time.now - began < 20
+
+
+def test_a_successor_knows_that_its_source_may_have_dropped_receipts(cluster, accounts):
+    db, _, _ = accounts
+    with mock.patch.object(receipts, "_EVICTION_SIZE_BYTES_MIN", 0):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+        advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
+    with cluster.nodes[A].find(f"{NAME}$2").database.snapshot() as snapshot:
+        assert receipts.may_have_evicted(snapshot)

@@ -164,7 +164,9 @@ def test_a_repeated_cluster_wide_batch_is_applied_once_also_after_a_resharding(c
             return db.through(node).send("POST", "/bulk_docs", body, **{"raft-request-id": "first order"})
 
         assert {send(node).json["Results"][0]["@id"] for node in cluster.nodes * 3} == {"orders/1"}
-        db.reshard("divide", shards=2)
-        for reply in map(send, cluster.nodes):
+        db.server.ask("POST", "/admin/databases/consistency", name=db.name, mode="eventual")
+        wait_until(lambda: db.status()["LastResharding"])
+        db.reshard("divide", shards=4)
+        for reply in map(send, cluster.nodes * 3):
             assert reply.status == 201 or "the write is stored" in reply.json["Message"]
         assert db.ask("GET", "/stats")["CountOfDocuments"] == 1

@@ -107,7 +107,8 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
     sources = [shard for shard in shard_map.shards if shard.group_id in fields["sources"]]
-    if not sources or len(sources) != len(fields["sources"]):
+    is_being_deleted = any(source.state is State.FENCED for source in sources)
+    if not sources or len(sources) != len(fields["sources"]) or is_being_deleted:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
     targets = fields["targets"]
     _check_same_buckets(sources, targets)

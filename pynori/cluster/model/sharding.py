@@ -35,6 +35,7 @@ from pynori.runtime.sharding.shard_names import SEPARATOR as SEPARATOR
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
 SEQUENCE: Final = "StrongSequence"  # the field that makes a group strong (`strong.py`)
+SEQUENCE_END: Final = "StrongEnd"
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 REPLACED: Final = "the database has been replaced by new shards"  # why a retired group ends its connections
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
@@ -138,6 +139,7 @@ class ShardMap:
         "_filling",
         "_serving",
         "groups",
+        "has_been_strong",
         "id",
         "is_disabled",
         "lost",
@@ -156,6 +158,8 @@ class ShardMap:
         self.is_disabled = bool(records[0]["Disabled"])
         self.groups = tuple(sorted(map(Shard.of, records), key=lambda group: group.number))
         self.shards = tuple(group for group in self.groups if group.is_current)
+        # If so, the shards have receipts of cluster-wide batches.
+        self.has_been_strong = any(shard.is_strong for shard in self.shards) or SEQUENCE_END in records[0]
         # The buckets of shards whose last node was removed by force.
         self.lost = difference(ALL_BUCKETS, union(shard.buckets for shard in self.shards))
         ranges: list[tuple[int, Shard | None]] = [(start, shard) for shard in self.shards for start, _ in shard.buckets]

@@ -95,7 +95,7 @@ def _batch(orchestrator: Orchestrator) -> Reply:
     request = orchestrator.request
     if request.query_text and QUERY_KEY in request.query:
         return _with_request_id(orchestrator)
-    if orchestrator.map.is_strong and request.query_text and request.raft_request_id():
+    if orchestrator.map.has_been_strong and request.query_text and request.raft_request_id():
         # Every repetition must meet the receipt, so the choice cannot be random.
         return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
     if request.stream is not None:

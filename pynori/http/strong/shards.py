@@ -42,7 +42,8 @@ def _run_if_serving(instance: StrongInstance, run: Handler, request: Request) ->
 
 async def _read_after_batches(shard: StrongShard, run: Handler, request: Request) -> Answer:
     """Wait for the batches that lock the named documents, since other shards may already show their parts."""
-    await shard.wait_for_batches([*request.texts("id"), *request.texts("docid"), *_posted_ids(request)])
+    ids = [*request.texts("id"), *request.texts("docid"), *_posted_ids(request)]
+    await shard.wait_for_batches(None if ids and "include" in request.query else ids)
     return await settle(run(request))
 
 

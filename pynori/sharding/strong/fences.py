@@ -1,7 +1,7 @@
 """The fence behind which a strong group's documents stop changing, so that a resharding can replace the group.
 
-It is a closure that covers all documents, named by the raft index at which the cluster has asked for it. It is lifted
-only when the cluster's state shows that no switch can rest on it any more.
+It is a closure that covers all documents, named by the group and the raft index at which the cluster has asked for it.
+It is lifted only when the cluster's state shows that no switch can rest on it any more.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any, Final
 from pynori_core.writer import encode_lock
 
 from pynori.cluster.model import sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.sharding import SHARD, State
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
@@ -22,14 +23,22 @@ from pynori.sharding.strong.notes import FENCE, LOCKS, AgreedNotes
 FENCE_BODY: Final = encode_lock(prefixes=[b""], is_closure=True)
 
 
-def fence_name(raft_index: int) -> bytes:
-    return b"%b%d" % (FENCE, raft_index)
+def fence_name(group_id: str, raft_index: int) -> bytes:
+    return b"%b%b/%d" % (FENCE, group_id.encode(), raft_index)
 
 
 def is_given_up(name: bytes, record: Mapping[str, Any]) -> bool:
-    """Return whether the group has served again since a fence was asked for."""
+    """Return whether a lock is a fence after which the group has served again, or is left over from other times.
+
+    Files may come from another group, as by a restore. And an unsharded database has no resolver.
+    """
+    if not name.startswith(FENCE):
+        return not sharding.is_shard(record)
+    fenced_group, _, fence_index = name.removeprefix(FENCE).rpartition(b"/")
+    if fenced_group.decode() != Topology.of_record(record).group_id:
+        return True
     state_index = record[SHARD]["Since"] if sharding.is_shard(record) else record["Etag"]
-    return sharding.state_of(record) is not State.RETIRED and int(name.removeprefix(FENCE)) < state_index
+    return sharding.state_of(record) is not State.RETIRED and int(fence_index) < state_index
 
 
 class FenceLifter:
@@ -53,8 +62,8 @@ class FenceLifter:
             self._clear_position = position
 
     def _look(self) -> bool:
-        """Begin to lift the fences that are given up, and return whether there are any."""
-        names = [name for name in self._notes.names(LOCKS, FENCE) if is_given_up(name, self._record)]
+        """Begin to lift the locks that are given up, and return whether there are any."""
+        names = [name for name in self._notes.names(LOCKS) if is_given_up(name, self._record)]
         if names and not self._is_lifting:
             self._is_lifting = True
             self._tasks.start("lift a fence", self._lift(names))

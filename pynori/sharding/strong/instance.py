@@ -72,9 +72,9 @@ class StrongShard(ShardInstance):
         since = self._since
         if not self._is_fenced or self.shard.members[0] != self._own.node:
             return None
-        if not self.notes.read(LOCKS, fence_name(since)):
+        if not self.notes.read(LOCKS, fence_name(self.shard.group_id, since)):
             await publish_record(since)
-            await self.notes.write(LOCKS, fence_name(since), FENCE_BODY)
+            await self.notes.write(LOCKS, fence_name(self.shard.group_id, since), FENCE_BODY)
         await self._resolver.erase_delivered()
         return None if self.notes.lock_names() or self.notes.names(DECISIONS) else since
 

@@ -74,6 +74,7 @@ class AgreedNotes:
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self._overdue: set[bytes] = set()  # the locks for which somebody has waited in vain
 
     async def catch_up(self) -> None:
         """Return when this member has every commit that was agreed before the call."""
@@ -124,7 +125,12 @@ class AgreedNotes:
         await self._database.submit_here(batch)
 
     async def wait_for_release(self, lock_name: bytes, deadline: float | None) -> None:
-        """Return when a lock is gone. Raises ShardUnavailable at the deadline, a time of the event loop."""
+        """Return when a lock is gone. Raises ShardUnavailable at the deadline, a time of the event loop.
+
+        After that, waits for the same lock are short. Patches would otherwise hold each other up in their queue.
+        """
+        if lock_name in self._overdue:
+            deadline = asyncio.get_running_loop().time() + _CATCH_UP_S
         committed = asyncio.Event()
         self._database.listen(committed.set)
         try:
@@ -133,6 +139,7 @@ class AgreedNotes:
                     committed.clear()
                     await self._wait_for_commit(committed)
         except TimeoutError:
+            self._overdue = {lock_name, *self._overdue.intersection(self.names(LOCKS))}
             raise ShardUnavailable(
                 f"a document of '{self._database.name}' is locked by a batch over several shards that has not ended. "
                 "This request has written nothing. See /health."
