@@ -106,7 +106,9 @@ class AsyncDatabase:
     ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
     def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> AsyncCollection[Any]:
-        return AsyncCollection(collection_of(self.sync.connected, kind, name, unique), self._calls)
+        made = collection_of(self.sync.connected, kind, name, unique)
+        self.sync.connected.bindings.note(made.model.collection, made.name)
+        return AsyncCollection(made, self._calls)
 
     @like(Database.get)
     async def get(self, id: str) -> Document | None:

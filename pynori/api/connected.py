@@ -20,6 +20,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.backend import Backend, BulkTransaction, Command, Load, Transaction
+from pynori.api.bindings import Bindings
 from pynori.api.document import is_due
 from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
 from pynori.api.names import folded, is_possible_id
@@ -165,6 +166,7 @@ class Connected(Locked):
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
+        self.bindings = Bindings()
         self.change_scans = ChangeScans()
         self.closers = ExitStack()
         # The connections of subscription workers, which are closed with the database.

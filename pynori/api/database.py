@@ -129,6 +129,7 @@ class Database(Closing):
                 combination, and `Unique` adds options. The declaration is stored, and applies to all later writes.
         """
         made = collection_of(self.connected, kind, name, unique)
+        self.connected.bindings.note(made.model.collection, made.name)
         if unique:
             # A program that only reads may lack the right to declare. Its first write would try again, and report the
             # error.

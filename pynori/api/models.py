@@ -40,7 +40,7 @@ from pynori.api.document import (
 )
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
-from pynori.api.mapping.history import marks_of
+from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.merging import with_renewed
@@ -318,9 +318,14 @@ class ClassModel(Model[T]):
         self._reads_whole = (
             kind if kind in self._classes and self.is_passive and config.get("extra") in (None, "ignore") else None
         )
+        self._has_marks = any(
+            has_declared_mark(shape.of) for shape in map(shape_of, shapes.types_within(kind)) if shape
+        )
         # The class, if the JSON that pydantic writes for it can be stored as it is. Otherwise None.
         self._self_serializing_class = (
-            kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
+            kind
+            if is_pydantic(kind) and not self._has_marks and all(map(_is_simple, shapes.types_within(kind)))
+            else None
         )
 
     def read(self, stored: Stored) -> T:
@@ -550,7 +555,7 @@ class ClassModel(Model[T]):
     def _vector_batch(self) -> VectorBatch | None:
         from pynori.api.mapping.vector_batch import VectorBatch
 
-        return VectorBatch.of(self.shapes[0]) if len(self.shapes) == 1 else None
+        return VectorBatch.of(self.shapes[0]) if len(self.shapes) == 1 and not self._has_marks else None
 
     def reread(self, members: Members, id: str) -> Members:
         return self.dump(self._build_object(members, id, _describe_updated(id)))

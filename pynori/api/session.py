@@ -233,6 +233,8 @@ class Session:
 
     def _collection(self, kind: Kind) -> Documents[Any]:
         collection = kind if isinstance(kind, Collection) else collection_of(self._database, kind)
+        if not isinstance(kind, (Collection, str)):
+            self._database.bindings.warn_if_bound_elsewhere(collection.name)
         return collection.documents.with_expiries(self._expiries)
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
@@ -514,7 +516,7 @@ class Session:
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
-            return self._collection(collection_of(self._database, type(value), kind))
+            return self._collection(type(value) if kind is None else collection_of(self._database, type(value), kind))
         if kind is None:
             kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
         if kind is None:

@@ -7,7 +7,7 @@ and `loader_of` builds a *loader*, which parses JSON into a value. A *record* is
 msgspec and pydantic do the work wherever they preserve a value. This module takes a value apart only around what they
 would lose:
 
-- the class of a subclass or of a union's member, which is stored in the property `@class`;
+- the class of a subclass, of a union's member or of a `marked` class, which is stored in the property `@class`;
 - the dtype of an array whose annotation names none, which is stored in `NAME@class`;
 - private fields, the decimal places of a Decimal in pydantic, and types that the user has registered.
 
@@ -23,6 +23,7 @@ import enum
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from decimal import Decimal
 from functools import cache, lru_cache, partial
 from pathlib import PurePath
@@ -36,10 +37,12 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_like_default
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
+from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.marks import CLASS as CLASS
 from pynori.api.mapping.marks import mark_to_store, shape_marked
 from pynori.api.mapping.microseconds import keep_seconds
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
+from pynori.api.mapping.unions import AmbiguousObject, choose_member, has_untagged_union
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
 from pynori.runtime.time.builtin import unfrozen
@@ -73,7 +76,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
         return None
     classes = tuple(shape.of for shape in records if shape.library != "typed dict")
     typed_dicts = [shape for shape in records if shape.library == "typed dict"]
-    untagged = {shape.of for shape in records if len(records) == 1 or _names_itself(shape, parent)}
+    untagged = {shape.of for shape in records if not _needs_mark(shape, parent, len(records) > 1)}
 
     # The codecs of the classes that need no `@class`. They are created at their first use, since a class may contain
     # itself.
@@ -104,12 +107,18 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
 
 def needs_no_dumper(shape: Shape) -> bool:
     """Return whether `to_json` can take every object of exactly this class as it is."""
-    return not registered(shape.of) and _record_codec(shape).changes_nothing
+    return not registered(shape.of) and not has_declared_mark(shape.of) and _record_codec(shape).changes_nothing
 
 
 def _record_shapes(options: list[Any]) -> list[Shape]:
     """Return the shapes of the members of a union that are records. A registered type is not one."""
     return [shape for option in options if not registered(origin_of(option)) and (shape := shape_of(option))]
+
+
+def _needs_mark(shape: Shape, parent: Shape | None, is_in_union: bool) -> bool:
+    if has_declared_mark(shape.of):
+        return not _names_itself(shape, None)
+    return is_in_union and not _names_itself(shape, parent)
 
 
 def _names_itself(shape: Shape, parent: Shape | None) -> bool:
@@ -215,13 +224,21 @@ def _fits(kind: Any, text: bytes) -> bool:
 def _native_loader(kind: Any) -> Loader | None:
     """Return the parser of msgspec or pydantic for a kind, or None if that cannot read all of it correctly."""
     if isinstance(kind, type) and is_pydantic(kind) and not registered(kind):
-        return None if _escapes_pydantic(kind) else getattr(kind, "model_validate_json", None)
+        validate = None if _escapes_pydantic(kind) else getattr(kind, "model_validate_json", None)
+        return partial(_load_with_unions, kind) if validate and has_untagged_union(kind) else validate
     if any(map(_escapes_msgspec, types_within(kind))):
         return None
     try:
         return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
     except TypeError:  # a union that msgspec cannot tell apart, or an InitVar
         return None
+
+
+def _load_with_unions(model: Any, text: bytes) -> Any:
+    value = model.model_validate_json(text)
+    if text.startswith(b"{") and (shape := shape_of(model)) is not None:
+        _record_codec(shape).check_unions(_members(text))
+    return value
 
 
 def _needs_own_loader(kind: Any) -> bool:
@@ -321,10 +338,22 @@ def _array_of(values: Any, dtype: Any) -> Any:
 
 
 def _union_loader(options: list[Any], takes_none: bool) -> Loader:
-    """Return a loader that follows `@class` if there is one, and otherwise takes the first member that fits."""
+    """Return a loader that follows `@class` if there is one, and otherwise takes a member that fits (`unions.py`)."""
     records = _record_shapes(options)
     # Try `str` last, because a string may be the stored form of another member, such as a date.
-    loaders = [loader_of(option) for option in sorted(options, key=lambda option: origin_of(option) is str)]
+    loaders = [
+        (shape_of(option), loader_of(option)) for option in sorted(options, key=lambda option: origin_of(option) is str)
+    ]
+
+    def choose(first: Shape, value: Any, text: bytes) -> Any:
+        fitting = [first]
+        values = [value]
+        for shape, loader in loaders:
+            if shape is not None and shape in records[records.index(first) + 1 :]:
+                with suppress(Exception):  # The code of a class may refuse the object of another in any way.
+                    values.append(loader(text))
+                    fitting.append(shape)
+        return values[fitting.index(choose_member(records, fitting, _members(text)))]
 
     def load(text: bytes) -> Any:
         if takes_none and text == b"null":
@@ -332,11 +361,17 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
         if records and text.startswith(b"{") and CLASS in (members := _members(text)):
             return _load_record(records, members)
         reasons = []
-        for loader in loaders:
+        for shape, loader in loaders:
             try:
-                return loader(text)
+                value = loader(text)
+            except AmbiguousObject:
+                raise
             except MISFITS as error:
                 reasons.append(str(error))
+            else:
+                if shape is not None and shape in records[:-1] and text.startswith(b"{"):
+                    return choose(shape, value, text)
+                return value
         raise ValueError("; or ".join(reasons))
 
     return load
@@ -368,6 +403,7 @@ class RecordCodec:
         self._loose_arrays = list(filter(_is_loose_array, codec_fields))
         # The names of the fields of a pydantic model that pydantic's own parser cannot read.
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
+        self._unions = {field.name for field in codec_fields if parent and has_untagged_union(field.kind)}
         self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
         self._has_init_var = any(map(_is_init_var, getattr(shape.of, "__dataclass_fields__", {}).values()))
@@ -417,6 +453,19 @@ class RecordCodec:
         members |= {each.name: shape.value_of(value, each) for each in shape.fields}
         return {name: each for name, each in members.items() if each is not msgspec.UNSET} | own
 
+    def check_unions(self, members: dict[str, msgspec.Raw]) -> None:
+        """Warn, or raise AmbiguousObject, where pydantic would guess the class of an object."""
+        for name in self._unions & members.keys():
+            text = bytes(members[name])
+            if b"{" not in text or _CLASS_SUFFIX in text:  # `load` reads a value with marks itself.
+                continue
+            try:
+                self._loader_of(name)(text)
+            except AmbiguousObject:
+                raise
+            except MISFITS:
+                continue  # A validator of the model may know this form.
+
     def load(self, members: dict[str, msgspec.Raw]) -> Any:
         """Build an object from its undecoded properties. Raises one of MISFITS."""
         shape = self._shape
@@ -432,11 +481,13 @@ class RecordCodec:
                 try:
                     values[name] = configure_like_default(field, self._loader_of(name)(bytes(raw)))
                 except MISFITS as error:
-                    raise ValueError(f"{error} - in `{name}`") from error
+                    refusal = AmbiguousObject if isinstance(error, AmbiguousObject) else ValueError
+                    raise refusal(f"{error} - in `{name}`") from error
         for field in self._loose_arrays:
             if (dtype := members.get(field.name + CLASS)) and hasattr(values.get(field.name), "astype"):
                 values[field.name] = values[field.name].astype(decode(bytes(dtype)))
         if shape.library == "pydantic":
+            self.check_unions(members)
             return shape.of.model_validate(values, strict=False)
         return self._build_object(values)
 
@@ -445,6 +496,8 @@ class RecordCodec:
         if field is not None and not field.is_custom and (field.name in self._escaping or _CLASS_SUFFIX in text):
             try:
                 return self._loader_of(field.name)(text)
+            except AmbiguousObject:
+                raise
             except MISFITS:
                 pass  # a validator of the model may know this form, and pydantic words the error
         return decode(text)

@@ -19,6 +19,7 @@ from pynori.api.mapping.marks import CLASS, shape_marked
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
+from pynori.api.mapping.unions import AmbiguousObject, choose_member
 from pynori.api.values import registered, to_json
 from pynori.errors import InvalidQuery
 from pynori.runtime.reporting.callers import warn_caller
@@ -129,7 +130,17 @@ class CurrentForm:
         for shape in records:
             if (tag := tag_of(shape)) and tag[0] in members and decode(members[tag[0]]) == tag[1]:
                 return shape.of
-        return next((option for option in options if self._fits(option, bytes(text))), Any)
+        fitting = (option for option in options if self._fits(option, bytes(text)))
+        candidates = [next(fitting, Any)]
+        if shape_of(candidates[0]) is None:
+            return candidates[0]
+        with suppress(Exception):  # The code of a class may refuse the object of another in any way.
+            candidates.extend(filter(shape_of, fitting))
+        classes = list(filter(None, map(shape_of, candidates)))
+        try:
+            return candidates[classes.index(choose_member(records, classes, members))]
+        except AmbiguousObject:
+            return Any
 
 
 def report_missed_name(kind: Any, message: str) -> None:

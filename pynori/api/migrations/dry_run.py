@@ -20,7 +20,7 @@ from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
-from pynori.api.migrations.state import Entries
+from pynori.api.migrations.state import RehearsedEntries
 from pynori.api.migrations.supervision import Supervision
 from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import Change, Workspace, version_of
@@ -103,14 +103,15 @@ class DryRun:
                 with next_transaction():  # This ends a cancelled call.
                     self._overlay.prefetch(keys)
                 state_workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
-                entries = Entries(state_workspace, freezer)
+                entries = RehearsedEntries(state_workspace, freezer)
                 with forbid_memory(migration.change):
                     for key in keys:
                         workspace = Workspace(self._overlay, migration.collection, marks, has_marks)
                         function = bind(migration.change, workspace, has_step, entries)
                         try:
-                            Supervision(self._database).run(partial(workspace.visit, key, function))
-                            self._validate(workspace)
+                            with entries.visit():
+                                Supervision(self._database).run(partial(workspace.visit, key, function))
+                                self._validate(workspace)
                         except Exception as error:
                             stored = workspace.stored.get(key)
                             _note_error(report, key if stored is None else stored.id, error)

@@ -114,6 +114,10 @@ class Freezer:
             if isinstance(part, _MUTABLE) and not self.is_read_only(part):
                 self._added[key] = (part, part.copy())
 
+    def forget(self, part: object) -> None:
+        """Allow changes to a watched container again, because its document was not stored."""
+        self._added.pop(id(part), None)
+
     def is_read_only(self, part: object) -> bool:
         return id(part) in self._added or type(part) in _FROZEN_CLASSES.values()
 

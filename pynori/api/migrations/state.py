@@ -6,7 +6,9 @@ encoded once, when the step ends, and whatever would not come back the same is r
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from fractions import Fraction
@@ -15,7 +17,7 @@ from typing import Any, Final, NoReturn
 
 from pynori import limits
 from pynori.api.document import body_of
-from pynori.api.migrations.freezing import Freezer
+from pynori.api.migrations.freezing import Freezer, containers_in
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decimal_of, decode_with_texts
 from pynori.api.migrations.state_values import StateCodec, validate_types
@@ -62,6 +64,48 @@ class Entries:
                 self._workspace.write_mark(id, None if text is None else body_of({_VALUE: text}, MIGRATIONS))
         self.values.clear()
         self.freezer.check_unchanged()
+
+
+class RehearsedEntries(Entries):
+    """The entries of a dry run, whose step goes on after a visit has failed."""
+
+    def __init__(self, workspace: Workspace, freezer: Freezer) -> None:
+        super().__init__(workspace, freezer)
+        self._before: dict[object, Any] = {}  # the former value of each key that the visit has used
+        self._contents: list[tuple[Any, Any]] = []  # each container in those, with a shallow copy
+
+    def load(self, key: object) -> dict[object, Any]:
+        values = super().load(key)
+        if key not in self._before:
+            self._before[key] = values.get(key, _MISSING)
+            for part in containers_in(values.get(key)).values():
+                if isinstance(part, list | dict | set | deque) and not self.freezer.is_read_only(part):
+                    self._contents.append((part, part.copy()))
+        return values
+
+    @contextmanager
+    def visit(self) -> Iterator[None]:
+        """Undo the changes of the block if it raises."""
+        try:
+            yield
+        except Exception:
+            self._roll_back()
+            raise
+        finally:
+            self._before.clear()
+            self._contents.clear()
+
+    def _roll_back(self) -> None:
+        for part, content in reversed(self._contents):
+            part.clear()
+            refill = part.update if isinstance(part, dict | set) else part.extend
+            refill(content)
+            self.freezer.forget(part)
+        for key, value in self._before.items():
+            if value is _MISSING:
+                self.values.pop(key, None)
+            else:
+                self.values[key] = value
 
 
 class StepState:

@@ -20,6 +20,7 @@ import msgspec
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
+from pynori.api.migrations.class_marks import ClassMarks, fields_with_mark
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
@@ -30,6 +31,7 @@ from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.spellings import with_stored_numbers
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
 
 MARKS_PREFIX: Final = "@migration-marks/"
 _MARK: Final = body_of({}, MIGRATIONS)
@@ -69,6 +71,8 @@ class Workspace:
         self._copies: dict[str, Copy] = {}
         self.puts = Puts(partial(_is_current, self._copies))
         self.is_visiting = False
+        self.allows_lost_classes = False  # `Collection.migrate` only warns of them.
+        self._class_marks: list[ClassMarks] = []
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
@@ -133,6 +137,8 @@ class Workspace:
         copy = _open_copy(stored)
         if self.freezer is not None:
             make_freezable(copy.document)
+        if copy.document is not None and copy.baseline is not None and copy.baseline.find(b'"@class"') >= 0:
+            self._class_marks.append(ClassMarks(copy.document))
         return copy
 
     def visit(self, key: str, function: Callable[[Document], object], has_plain_floats: bool = False) -> None:
@@ -142,6 +148,7 @@ class Workspace:
             return
         if self.has_marks and self.read(self._mark_of(key)) is not None:
             return
+        self._class_marks.clear()
         copy = self._open(stored)
         document = copy.document
         assert document is not None
@@ -152,9 +159,26 @@ class Workspace:
                 is_replaced = self._call(function, copy)
         else:
             is_replaced = self._call(function, copy)
+        for class_marks in self._class_marks:
+            if _is_current(self._copies, class_marks.document):
+                self._restore_classes(class_marks)
         if is_replaced:  # Its numbers may have passed through another library.
             _restore_numbers(document, stored)
         self._keep_copies(key)
+
+    def _restore_classes(self, class_marks: ClassMarks) -> None:
+        _encode(class_marks.document, "")  # This refuses a cycle.
+        former = Document(class_marks.document)
+        for name in class_marks.restore():
+            message = (
+                f"the migration has rebuilt items of '{name}' without their \"@class\". Copy it, as in "
+                "{**item, ...}, or set it to None to remove it."
+            )
+            if not self.allows_lost_classes:
+                raise InvalidArgument(message)
+            warn_caller(message)
+        if self.freezer is not None:  # The function may have kept parts, of which the document now has copies.
+            self.freezer.freeze(former)
 
     def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
         """Call the function for a working copy, and return whether its result has replaced the fields."""
@@ -317,7 +341,7 @@ def _adopt_result(document: Document, returned: Any, parts: list[Any]) -> None:
             "a migration's function must return None or the new document, got a part of it, another document or an "
             "empty dict. pop(), get() and setdefault() return such values; call them in a function that returns None."
         )
-    fields = dict(returned) if isinstance(returned, Mapping) else decode_with_texts(encode(returned, None))
+    fields = fields_with_mark(returned, document)
     document.clear()
     document.update(fields)
     if isinstance(returned, Document) and returned.metadata:

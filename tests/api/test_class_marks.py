@@ -1,0 +1,104 @@
+"""The class of an object is never guessed, and its mark never lost, in silence."""
+
+import json
+from dataclasses import dataclass, make_dataclass
+from pathlib import Path
+
+import pydantic
+import pytest
+
+from pynori import Migration, errors, marked
+
+
+@marked("credit")
+@dataclass
+class Credit:
+    cents: int
+
+
+@marked("debit")
+@dataclass
+class Debit:
+    cents: int
+
+
+def model(name, fields):
+    return pydantic.create_model(name, **{field: (kind, ...) for field, kind in fields})
+
+
+def double(row):
+    row["n"] *= 2
+
+
+@pytest.mark.parametrize("make", [make_dataclass, model])
+def test_a_field_is_widened(memory, make):
+    first, second = (marked(name)(make(name, [("n", int)])) for name in "AB")
+    memory.collection(second, "Alone").put_many([second(n=1)] * 40)
+    assert list(memory.collection(first | second, "Alone")) == [second(n=1)] * 40
+    narrow = make("Narrow", [("entry", second)])
+    rows = memory.collection(narrow, "Rows")
+    rows.put(narrow(entry=second(n=1)), id="rows/1")
+    memory.put("rows/2", {"entry": {"n": 1}})
+    assert rows.where(rows.fields.entry == second(n=1)).count() == 2
+    wide = memory.collection(make("Wide", [("entry", first | second)]), "Rows")
+    assert wide[1].entry == second(n=1)
+    with pytest.raises(errors.DocumentDoesNotFit, match="fits A and B"):
+        wide.get(2)
+    first, second = (make(name, [("n", int)]) for name in "CD")
+    with pytest.warns(RuntimeWarning, match="fits C and D"):
+        assert memory.collection(make("Plain", [("entry", first | second)]), "Rows")[2].entry == first(n=1)
+
+
+@pytest.mark.parametrize(
+    ("new", "mark"),
+    [({"cents": 2}, {"@class": "debit"}), (Credit(2), {"@class": "credit"}), ({"cents": 2, "@class": None}, {})],
+)
+def test_a_rebuilt_object_keeps_its_mark_unless_it_sets_one(memory, new, mark):
+    memory.collection(Debit).put(Debit(1), id="debits/1")
+    memory.put("rows/1", {"entry": {"@class": "debit", "cents": 1}})
+    nested = Migration("nested", "Rows", lambda row, step: row.update(entry=new))
+    memory.migrate([Migration("whole", "Debits", lambda row: new), nested])
+    assert memory.get("debits/1") == memory.get("rows/1")["entry"] == {"cents": 2, **mark}
+
+
+def test_list_items_do_not_lose_marks_in_silence(memory):
+    def rebuild(row):
+        row["entries"] = [{"cents": entry["cents"]} for entry in row["entries"]]
+
+    for id in ("rows/1", "others/1"):
+        memory.put(id, {"entries": [{"@class": "debit", "cents": 1}]})
+    with pytest.warns(RuntimeWarning, match="@class"):
+        memory.collection("Others").migrate(rebuild)
+    migrations = [Migration("change", "Rows", rebuild)]
+    assert "@class" in memory.migrate(migrations, dry_run=True)[0].errors["rows/1"]
+    with pytest.raises(errors.InvalidArgument, match="@class"):
+        memory.migrate(migrations)
+    memory.migrate([Migration("change", "Rows", lambda row: {"entries": [{"@class": None, "cents": 2}]})])
+    assert memory.get("rows/1") == {"entries": [{"cents": 2}]}
+
+
+def test_a_session_warns_of_a_class_with_another_collection(memory):
+    memory.collection(Debit, "Rows")
+    with memory.session() as session, pytest.warns(RuntimeWarning, match="opened as 'Rows'"):
+        session.put(Debit(1))
+    assert list(memory.collection(Debit)) == [Debit(1)]
+
+
+def test_a_failed_visit_of_a_dry_run_leaves_no_state(memory):
+    def collect(row, step):
+        step.state.setdefault("all", []).append(row["n"])
+        assert row["n"] % 2
+        row["all"] = list(step.state["all"])
+
+    for number in range(4):
+        memory.put(f"rows/{number}", {"n": number})
+    (report,) = memory.migrate([Migration("collect", "Rows", collect)], dry_run=True)
+    assert report.examples[-1].after["all"] == [1, 3]
+
+
+def test_a_stored_exact_fingerprint_is_recognized(memory):
+    record = json.loads((Path(__file__).parent / "testdata/migration_exact_record.json").read_text())
+    memory.put("@migrations/Rows/former", record, collection="@migrations")
+    memory.put("rows/1", {"n": 1})
+    with pytest.warns(UserWarning, match="has the code of 'former'"):
+        assert memory.collection("Rows").migrate(double) == 0
