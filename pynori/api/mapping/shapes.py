@@ -10,10 +10,12 @@ annotations apart.
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import sys
 import typing
 from collections import Counter, abc, deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache, partial
 from types import NoneType, UnionType
 from typing import Any, Literal, NamedTuple, get_args, get_origin
@@ -176,7 +178,17 @@ def set_field(record: Any, attribute: str, value: Any) -> None:
 def _field(model: Any, attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:
     kind, former_names = split_annotation(kind)
     field = FieldShape(attribute, name, kind, default, is_constrained="Annotated" in repr(kind))
-    return _with_names(field, [name], with_derived_names(model, former_names))
+    return _with_names(field, [name], with_derived_names(model, former_names) + _inherited_names(model, attribute))
+
+
+def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
+    """Return the former names of a field that a subclass annotates again, as it must to change the default."""
+    annotating = [base for base in model.__mro__ if attribute in inspect.get_annotations(base)]
+    for base in annotating[1:]:
+        with suppress(NameError):
+            if (shape := shape_of(base)) is not None and attribute in shape.by_attribute:
+                return shape.by_attribute[attribute].former_names
+    return ()
 
 
 def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, ...]) -> FieldShape:
@@ -185,7 +197,7 @@ def _with_names(field: FieldShape, choices: list[Any], former_names: tuple[str, 
     is_known = field.is_stored and field.name in choices and all(isinstance(choice, str) for choice in choices)
     return field._replace(
         other_names=tuple(name for name in names if name != field.name),
-        former_names=tuple(name for name in former_names if name != field.name),
+        former_names=tuple(name for name in dict.fromkeys(former_names) if name != field.name),
         read_names=names if is_known else (),
     )
 
@@ -237,7 +249,7 @@ def _of_pydantic(model: Any) -> Shape:
             is_custom=is_custom or bool(decorators.model_serializers or fields_with_serializer & {attribute, "*"}),
             is_constrained=bool(notes) or "Annotated" in repr(kind),
         )
-        former_names = with_derived_names(model, former_names + inner_names)
+        former_names = with_derived_names(model, former_names + inner_names) + _inherited_names(model, attribute)
         fields.append(_with_names(field, _choices_of(model, attribute), former_names))
     has_code = (
         decorators.validators

@@ -176,4 +176,6 @@ def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int]
     if not values or any(values[0].get(total) is None for total in ("Sum", "Min", "Max")):  # An overflow is null.
         return None
     is_exact = kind is float or max(-values[0]["Min"], values[0]["Max"]) * count < bounds.EXACT_NUMBER_MAX
-    return (kind(values[0]["Sum"]), count) if is_exact else None
+    total = values[0]["Sum"]
+    is_of_kind = kind is float or total == int(total)  # Another version of the class may have stored fractions.
+    return (kind(total), count) if is_exact and is_of_kind else None
