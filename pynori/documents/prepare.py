@@ -79,6 +79,8 @@ NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailabl
 class _OutdatedRead(ConcurrencyError):
     """A request has failed, but perhaps only because of what it has read."""
 
+    code = "outdated_read"
+
 
 class Preparer:
     """Prepares and writes the patch requests of one database. Belongs to its event loop."""

@@ -12,7 +12,7 @@ from pynori_core.documents import Batch
 
 from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript
-from pynori.errors import ConcurrencyError, Overloaded
+from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
@@ -276,3 +276,27 @@ def test_a_successor_knows_that_its_source_may_have_dropped_receipts(cluster, ac
         advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
     with cluster.nodes[A].find(f"{NAME}$2").database.snapshot() as snapshot:
         assert receipts.may_have_evicted(snapshot)
+
+
+def convert_to_strong(cluster, db):
+    db.ask("POST", "/admin/databases/consistency", name=NAME, mode="strong")
+    advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).is_strong)
+
+
+def test_a_replaced_shard_cannot_write_to_strong_ones_through_the_log_of_the_cluster(cluster):
+    db, (id,) = create(cluster, "BCA")
+    convert_to_strong(cluster, db)
+    deletion = {"id": id, "guard": 0, "document": None}
+    fields = {"database": f"{NAME}$0", "changes": [], "documents": [deletion], "guarded": False, "ticks": 1}
+    with pytest.raises(ShardMoved):
+        cluster.run(cluster.leader.state.driver.propose("compare_exchange.transact", fields))
+
+
+def test_a_request_id_that_was_void_before_a_conversion_stays_void(cluster):
+    db, (id,) = create(cluster, "BCA")
+    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWideChecked"}
+    query = {"raft-request-id": "late"}
+    assert db.send("POST", "/bulk_docs", body, settle="true", **query).status == 409
+    convert_to_strong(cluster, db)
+    assert db.send("POST", "/bulk_docs", body, **query).status == 409
+    assert db.load(id) is None

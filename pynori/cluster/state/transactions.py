@@ -87,6 +87,10 @@ class ClusterWideTransactions:
         """
         return _index_unless_voided(*await self._replica.propose_under(request, "compare_exchange.void", {}))
 
+    def knows(self, request: str) -> bool:
+        """Return whether the cluster has committed or voided a request id, as far as this node knows."""
+        return bool(request) and requests.read_note(self._replica.store.get(requests.TABLE, request)) is not None
+
     def index_of(self, request: str) -> int:
         """Return the raft index of the transaction with a request id, or 0 if this node knows of none."""
         note = requests.read_note(self._replica.store.get(requests.TABLE, request)) if request else None

@@ -34,7 +34,15 @@ async def post(request: Request) -> Response:
 
 async def expire(request: Request) -> Response:
     """Delete those of the documents `Ids` that have expired by `Now`, and list the remaining ones as `Kept`."""
-    return expiry_response(await request.open_database().time_rules.expire(ids_to_expire(request)))
+    opened = request.open_database()
+    ids = ids_to_expire(request)
+    shard = None if opened.strong is None else opened.strong.shard
+    if shard is not None:
+        await shard.wait_for_batches(ids)
+    result = await opened.time_rules.expire(ids)
+    if shard is not None:
+        shard.admit()  # Otherwise the deletions have gone to its successors, which the request then asks.
+    return expiry_response(result)
 
 
 def ids_to_expire(request: Request) -> list[str]:

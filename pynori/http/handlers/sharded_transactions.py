@@ -44,6 +44,8 @@ Surveys = Sequence[tuple[Shard, Survey]]
 class _LostRound(ConcurrencyError):
     """A collection has changed since its survey, though perhaps not in a way that matters."""
 
+    code = "lost_round"
+
 
 @dataclass(slots=True)
 class _Read:

@@ -64,7 +64,7 @@ def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
 async def post(request: Request, parsed: ParsedBatch) -> Response:
     """Commit a batch, or repeat the response to its first request."""
     batch = _StrongBatch(request, parsed)
-    if request.flag(SETTLE_KEY) or request.server.state.transactions.index_of(request.raft_request_id()):
+    if request.flag(SETTLE_KEY) or request.server.state.transactions.knows(request.raft_request_id()):
         return await batch.settle()
     try:
         return await batch.commit()

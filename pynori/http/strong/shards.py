@@ -41,7 +41,10 @@ def _run_if_serving(instance: StrongInstance, run: Handler, request: Request) ->
 
 
 async def _read_after_batches(shard: StrongShard, run: Handler, request: Request) -> Answer:
-    """Wait for the batches that lock the named documents, since other shards may already show their parts."""
+    """Wait for the batches that lock the named documents, since other shards may already show their parts.
+
+    Includes may name any document. Only a load that is addressed to the shard itself has them here.
+    """
     ids = [*request.texts("id"), *request.texts("docid"), *_posted_ids(request)]
     await shard.wait_for_batches(None if ids and "include" in request.query else ids)
     return await settle(run(request))
