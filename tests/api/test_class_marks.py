@@ -56,7 +56,9 @@ def test_a_field_is_widened(memory, make):
 def test_a_rebuilt_object_keeps_its_mark_unless_it_sets_one(memory, new, mark):
     memory.collection(Debit).put(Debit(1), id="debits/1")
     memory.put("rows/1", {"entry": {"@class": "debit", "cents": 1}})
-    nested = Migration("nested", "Rows", lambda row, step: row.update(entry=new))
+    nested = Migration(
+        "nested", "Rows", lambda row, step: row.update(entry={**row["entry"], **new} if isinstance(new, dict) else new)
+    )
     memory.migrate([Migration("whole", "Debits", lambda row: new), nested])
     assert memory.get("debits/1") == memory.get("rows/1")["entry"] == {"cents": 2, **mark}
 
@@ -102,3 +104,20 @@ def test_a_stored_exact_fingerprint_is_recognized(memory):
     memory.put("rows/1", {"n": 1})
     with pytest.warns(UserWarning, match="has the code of 'former'"):
         assert memory.collection("Rows").migrate(double) == 0
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda row: row.update(entry={"cents": 2}),
+        lambda row: row.update(renamed={"cents": row.pop("entry")["cents"]}),
+        lambda row: row.update(entry=dict(row["plain"])),
+    ],
+)
+def test_a_nested_object_neither_inherits_a_mark_nor_loses_one_in_silence(memory, change):
+    row = {"entry": {"@class": "debit", "cents": 1}, "plain": {"cents": 3}}
+    memory.put("rows/1", row)
+    with pytest.raises(errors.InvalidArgument, match="@class"):
+        memory.migrate([Migration("change", "Rows", change)])
+    memory.migrate([Migration("change", "Rows", lambda row: row.update(entry={"main": row["entry"]}))])
+    assert memory.get("rows/1") == {**row, "entry": {"main": row["entry"]}}

@@ -1,13 +1,12 @@
-"""Keeps `@class` in the objects that a migration's function builds again.
+"""Notices when a migration's function builds objects again without their `@class`.
 
-**Invariant:** a rebuilt object gets the mark of the one that it replaces, or the loss is reported. Items of a list may
-have changed places, so they inherit nothing. Deleting a mark in place, or setting it to None, removes it on purpose.
+**Invariant:** no nested object gets a mark from its position, since its data may come from anywhere. If marks have
+vanished while unmarked objects have appeared, that is reported. A mark of None says that an object is to have none.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import Document, encode
@@ -27,64 +26,43 @@ def fields_with_mark(value: Any, replaced: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class ClassMarks:
-    """The structure that a document with marks had before the function was called."""
+    """The objects that a document with marks had before the function was called."""
 
     def __init__(self, document: Document) -> None:
         self.document = document
         self._originals = containers_in(document)  # This keeps each `id()` in use.
-        self._children: dict[int, Any] = {
-            key: dict(part) if isinstance(part, dict) else list(part)
-            for key, part in self._originals.items()
-            if isinstance(part, dict | list)
-        }
-        self._lost: list[str] = []
+        objects = {key: part for key, part in self._originals.items() if isinstance(part, dict)}
+        self._stored_nulls = {key for key, part in objects.items() if part.get(CLASS, "") is None}
+        self._vanished: list[Mapping[str, Any]] = []  # the marked objects that the document no longer has
+        self._new_marked_count = 0
+        self._unmarked_names: dict[str, None] = {}  # of the fields with new objects that have no mark
 
-    def restore(self) -> list[str]:
-        """Give rebuilt objects their marks, and return the names of the lists whose items have lost some."""
-        fields = self._restore(self.document, None, "")
+    def settle(self) -> list[str]:
+        """Mark new instances and remove marks of None. Return the fields whose objects may have lost their marks."""
+        kept = containers_in(self.document)
+        gone = (part for key, part in self._originals.items() if key not in kept)
+        self._vanished = [part for part in gone if isinstance(part, dict) and part.get(CLASS) is not None]
+        fields = self._copy(self.document, "")
         self.document.clear()
         self.document.update(fields)
-        return self._lost
+        return list(self._unmarked_names) if self._new_marked_count < len(self._vanished) else []
 
-    def _restore(self, new: Any, old: Any, name: str) -> Any:
-        """Return a copy of a value, since the function may use one object in several places."""
-        if id(new) in self._children:
-            old = new
-        if isinstance(new, list | tuple):
-            items = [self._restore(item, None, name) for item in new]
-            if isinstance(old, list) and self._has_lost_marks(new, old):
-                self._lost.append(name)
-            return items
-        if not isinstance(new, Mapping) and shape_of(type(new)) is None:
-            return new
-        before = self._children[id(old)] if isinstance(old, dict) else {}
-        fields = fields_with_mark(new, old if before else {})
-        if fields.get(CLASS, "") is None and before.get(CLASS, "") is not None:
+    def _copy(self, value: Any, name: str) -> Any:
+        """Return a value as it is to be stored. The function may use one object in several places."""
+        if isinstance(value, list | tuple):
+            return [self._copy(item, name) for item in value]
+        is_instance = shape_of(type(value)) is not None
+        if not is_instance and not isinstance(value, Mapping):
+            return value
+        fields = fields_with_mark(value, self._vanished[0] if is_instance and self._vanished else {})
+        if id(value) not in self._originals:
+            self._note_new(fields, name)
+        if fields.get(CLASS, "") is None and id(value) not in self._stored_nulls:
             del fields[CLASS]
-        removed = [value for key, value in before.items() if key not in fields and isinstance(value, list)]
-        renamed = removed[0] if len(removed) == 1 else None
-        return {key: self._restore(value, before.get(key, renamed), key) for key, value in fields.items()}
+        return {key: self._copy(part, key) for key, part in fields.items()}
 
-    def _has_lost_marks(self, new: Any, old: list[Any]) -> bool:
-        """Return whether, among the replaced items, objects without marks have taken the place of some with marks."""
-        old_items = self._children[id(old)]
-        kept = set(map(id, new)) & set(map(id, old_items))
-        before = Counter(_list_objects([item for item in old_items if id(item) not in kept]))
-        after = Counter(_list_objects([item for item in new if id(item) not in self._children]))
-        return any(
-            after[path, False] > (before[path, False] if after[path, True] else 0)
-            for path, is_marked in before - after
-            if is_marked
-        )
-
-
-def _list_objects(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], bool]]:
-    """Yield the path of each object in a value, without positions, and whether it has `@class`."""
-    if isinstance(value, list | tuple):
-        for item in value:
-            yield from _list_objects(item, path)
-    elif isinstance(value, Mapping) or shape_of(type(value)) is not None:
-        fields = fields_with_mark(value, {})
-        yield path, CLASS in fields
-        for name, part in fields.items():
-            yield from _list_objects(part, (*path, name))
+    def _note_new(self, fields: Mapping[str, Any], name: str) -> None:
+        if CLASS in fields:
+            self._new_marked_count += 1
+        elif fields:
+            self._unmarked_names[name] = None

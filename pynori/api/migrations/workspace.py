@@ -169,10 +169,10 @@ class Workspace:
     def _restore_classes(self, class_marks: ClassMarks) -> None:
         _encode(class_marks.document, "")  # This refuses a cycle.
         former = Document(class_marks.document)
-        for name in class_marks.restore():
+        for name in class_marks.settle():
             message = (
-                f"the migration has rebuilt items of '{name}' without their \"@class\". Copy it, as in "
-                "{**item, ...}, or set it to None to remove it."
+                f"the migration has removed objects with a \"@class\", and built some in '{name}' without one. "
+                "Copy the mark, as in {**old, ...}, or set it to None in the new objects."
             )
             if not self.allows_lost_classes:
                 raise InvalidArgument(message)
