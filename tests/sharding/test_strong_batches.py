@@ -13,6 +13,7 @@ from pynori_core.documents import Batch
 from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
+from pynori.http.handlers.checked_batches import _CheckedBatch
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
@@ -300,3 +301,16 @@ def test_a_request_id_that_was_void_before_a_conversion_stays_void(cluster):
     convert_to_strong(cluster, db)
     assert db.send("POST", "/bulk_docs", body, **query).status == 409
     assert db.load(id) is None
+
+
+def test_a_question_from_before_a_conversion_finds_the_commit_of_a_strong_shard(cluster):
+    db, (id,) = create(cluster, "BCA")
+    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWideChecked"}
+    question = cluster.request("POST", f"/databases/{NAME}/bulk_docs?raft-request-id=slow&settle=true", body)
+    with stopping_before(cluster, _CheckedBatch, "settle") as released:
+        asking = cluster.nodes[A].run("question", question)
+    convert_to_strong(cluster, db)
+    db.ask("POST", "/bulk_docs", body, **{"raft-request-id": "slow"})
+    released.append(True)
+    advance_until(cluster, asking.done)
+    assert asking.exception() is None

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from pynori.cluster.commands.levels import Feature
+from pynori.cluster.model import sharding, strong
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import plain_name
@@ -24,9 +25,19 @@ from pynori.documents.database import Batch
 from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
 from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY
-from pynori.errors import BadRequest, InvalidArgument, OutcomeNotKnown, PynoriError, TimeoutExpired, with_our_errors
+from pynori.errors import (
+    BadRequest,
+    ConsistencyChanged,
+    InvalidArgument,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestIdExpired,
+    ShardMoved,
+    TimeoutExpired,
+    with_our_errors,
+)
 from pynori.http.batch.agreement import Agreement, MakeTrial, Trial, is_supported
-from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put, ValueCommand
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches
@@ -105,7 +116,11 @@ class _CheckedBatch:
         request = self._request
         if not (request_id := request.raft_request_id()):
             raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
-        self._index = await self._transactions.settle(request_id)
+        try:
+            self._index = await self._transactions.settle(request_id)
+        except RequestIdExpired:
+            self._refuse_if_strong()
+            raise
 
         async def agreed() -> int:
             return self._index
@@ -113,6 +128,16 @@ class _CheckedBatch:
         _, names, beside = await gil.run(self._is_long, partial(cluster_batches.survey, self._commands))
         self._documents = (await cluster_batches.make_proposal(request, self._commands, names, beside)).documents
         return await self._apply(agreed())
+
+    def _refuse_if_strong(self) -> None:
+        """Start the request again if a strong group may have committed its documents, unknown to the cluster."""
+        if all(isinstance(command, ValueCommand) for command in self._commands):
+            return
+        state = self._request.server.state
+        name = sharding.plain_name(self._request.database_name)
+        if strong.is_strong(state.records.shared(state.sharded.record_name(name))):
+            refusal = ConsistencyChanged if state.sharded.get(name) is None else ShardMoved
+            raise refusal(f"database '{name}' has become strong. Try again.")
 
     def _prepare(self) -> list[str]:
         """Return the ids of the checks and then of the writes. The bases take the place of the documents' guards."""

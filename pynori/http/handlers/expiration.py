@@ -40,8 +40,8 @@ async def expire(request: Request) -> Response:
     if shard is not None:
         await shard.wait_for_batches(ids)
     result = await opened.time_rules.expire(ids)
-    if shard is not None:
-        shard.admit()  # Otherwise the deletions have gone to its successors, which the request then asks.
+    if opened.shard.instance is not None:
+        opened.shard.instance.admit()  # Otherwise the deletions may have gone to its successors.
     return expiry_response(result)
 
 
