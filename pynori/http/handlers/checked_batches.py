@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from pynori.cluster.commands.levels import Feature
-from pynori.cluster.model import sharding, strong
+from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import plain_name
@@ -134,7 +134,7 @@ class _CheckedBatch:
         if all(isinstance(command, ValueCommand) for command in self._commands):
             return
         state = self._request.server.state
-        name = sharding.plain_name(self._request.database_name)
+        name = plain_name(self._request.database_name)
         if strong.is_strong(state.records.shared(state.sharded.record_name(name))):
             refusal = ConsistencyChanged if state.sharded.get(name) is None else ShardMoved
             raise refusal(f"database '{name}' has become strong. Try again.")

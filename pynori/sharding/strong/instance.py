@@ -187,7 +187,7 @@ class StrongShard(ShardInstance):
 
     @property
     def _can_be_home(self) -> bool:
-        return self.shard.state is not State.RETIRED and not self.is_leaving
+        return self._is_sharded and self.shard.state is not State.RETIRED and not self.is_leaving
 
     async def _write_as_home(
         self, batch: Batch, split: Split, commit: Commit, confirm: Confirm | None
