@@ -236,10 +236,11 @@ class StrongWorld(World):
         self._until("all is well again", lambda: not self._not_well(), QUIET_S, self._not_well)
 
     def _vote_wait_s(self) -> float:
-        """Return how long a rebooted node may wait in vain for the report of a voter that has lost its disk."""
+        """Return how long a rebooted node may wait in vain for the report of a voter that was emptied or removed."""
         emptied = self.operator.emptied.values()
         has_rebooted = any(node.storage.boots for node in self.nodes if node not in emptied)
-        return limits.REBOOT_VOTE_WAIT_MS / 1_000 if self.plan.mishap and has_rebooted else 0.0
+        lacks_voter = self.plan.mishap or any(node.is_up and not node.is_member for node in self.nodes)
+        return limits.REBOOT_VOTE_WAIT_MS / 1_000 if lacks_voter and has_rebooted else 0.0
 
     # ---- the judge
 
