@@ -1,7 +1,8 @@
 """The kinds of extensions and the flags of rows, with the numbers that TABLES.md gives them.
 
 An *extension* is a row that is stored beside a document's JSON, such as an attachment or a counter. A *note* is an
-internal row of the same form, which belongs to no document and is never replicated.
+internal row of the same form, which belongs to no document and stays on its node. Only the *agreed notes* of a strong
+shard are the same on all members.
 """
 
 from __future__ import annotations

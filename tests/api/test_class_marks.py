@@ -3,7 +3,9 @@
 import json
 from dataclasses import dataclass, make_dataclass
 from pathlib import Path
+from typing import Annotated
 
+import msgspec
 import pydantic
 import pytest
 
@@ -121,3 +123,68 @@ def test_a_nested_object_neither_inherits_a_mark_nor_loses_one_in_silence(memory
         memory.migrate([Migration("change", "Rows", change)])
     memory.migrate([Migration("change", "Rows", lambda row: row.update(entry={"main": row["entry"]}))])
     assert memory.get("rows/1") == {**row, "entry": {"main": row["entry"]}}
+
+
+Cat = make_dataclass("Cat", [("name", str)])
+Dog = make_dataclass("Dog", [("name", str)])
+Owner = make_dataclass("Owner", [("pet", Cat | Dog)])
+Pair = msgspec.defstruct("Pair", [("n", int)], array_like=True)
+Tagged = msgspec.defstruct("Tagged", [("n", int)], tag=True)
+DOG = {"@class": "Dog", "name": "Rex"}
+
+
+@pytest.mark.parametrize("has_step", [False, True])
+@pytest.mark.parametrize(
+    ("before", "change", "after"),
+    [
+        ({"a": {"pet": DOG}}, lambda row: row.update(a=Owner(Dog("Rex"))), {"a": {"@class": "Owner", "pet": DOG}}),
+        ({"a": 1}, lambda row: row.update(a=Owner(Dog("Rex"))), {"a": {"pet": DOG}}),
+        ({"pet": DOG, "a": 1}, lambda row: Owner(Dog("Rex")), {"pet": DOG}),
+        ({"a": 1}, lambda row: row.update(a=Debit(1)), {"a": {"@class": "debit", "cents": 1}}),
+        ({"a": 1}, lambda row: row.update(a={"@class": None, "n": 1}), {"a": {"n": 1}}),
+        ({"a": {"@class": None}}, lambda row: row.update(n=1), {"a": {"@class": None}, "n": 1}),
+        ({"a": [DOG]}, lambda row: row["a"].append(Dog("Rex")), {"a": [DOG, DOG]}),
+        (DOG, lambda row: row.update(a=Pair(1)), {**DOG, "a": [1]}),
+        (DOG, lambda row: row.update(a=pydantic.RootModel[list[int]]([1])), {**DOG, "a": [1]}),
+        (DOG, lambda row: Tagged(1), {"type": "Tagged", "n": 1}),
+    ],
+)
+def test_a_migration_writes_an_instance_as_its_class_does(memory, before, change, after, has_step):
+    memory.put("rows/1", before)
+    memory.migrate([Migration("change", "Rows", (lambda row, step: change(row)) if has_step else change)])
+    assert memory.get("rows/1") == after
+
+
+def test_an_instance_does_not_hide_a_lost_mark(memory):
+    memory.put("rows/1", {"a": {"pet": DOG}})
+    with pytest.raises(errors.InvalidArgument, match="@class"):
+        memory.migrate([Migration("change", "Rows", lambda row: row.update(a=Owner({"name": "Rex"})))])
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_union_that_the_model_resolves_is_read(memory):
+    class Strict(pydantic.BaseModel):
+        n: int
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def pick(cls, fields):
+            return {"n": fields["n"]}
+
+    other = model("Other", [("n", int)])
+
+    class Row(pydantic.BaseModel):
+        converted: Strict | other
+        chosen: Annotated[
+            Annotated[Strict, pydantic.Tag("strict")] | Annotated[other, pydantic.Tag("other")],
+            pydantic.Discriminator(lambda fields: "other"),
+        ]
+
+        @pydantic.field_validator("converted", mode="before")
+        @classmethod
+        def convert(cls, fields):
+            return {"n": fields["old"]}
+
+    memory.put("rows/1", {"converted": {"old": 1}, "chosen": {"n": 2}})
+    row = memory.collection(Row)[1]
+    assert (row.converted.n, row.chosen) == (1, other(n=2))

@@ -42,7 +42,7 @@ from pynori.api.mapping.marks import CLASS as CLASS
 from pynori.api.mapping.marks import mark_to_store, shape_marked
 from pynori.api.mapping.microseconds import keep_seconds
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
-from pynori.api.mapping.unions import AmbiguousObject, choose_member, has_untagged_union
+from pynori.api.mapping.unions import AmbiguousObject, choose_member, has_untagged_union, is_guessed
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
 from pynori.runtime.time.builtin import unfrozen
@@ -105,6 +105,24 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     return dump
 
 
+_class_dumper = lru_cache(shapes.CLASSES_CACHED)(dumper_of)
+
+
+def dump_record(value: object) -> Any:
+    """Prepare a record that has no annotation for `to_json`, as in a field of its own class."""
+    kind: Any = type(value)
+    try:
+        dumper = _class_dumper(kind)
+    except NameError:  # An annotation inside cannot be resolved, but `to_json` needs none.
+        return value
+    return dumper(value) if dumper else value
+
+
+def has_struct_tag(kind: type) -> bool:
+    """Return whether a class is a msgspec struct that stores a tag."""
+    return issubclass(kind, msgspec.Struct) and kind.__struct_config__.tag is not None
+
+
 def needs_no_dumper(shape: Shape) -> bool:
     """Return whether `to_json` can take every object of exactly this class as it is."""
     return not registered(shape.of) and not has_declared_mark(shape.of) and _record_codec(shape).changes_nothing
@@ -126,7 +144,7 @@ def _names_itself(shape: Shape, parent: Shape | None) -> bool:
     `@class`.
     """
     if shape.library == "msgspec":
-        return shape.of.__struct_config__.tag is not None
+        return has_struct_tag(shape.of)
     return parent is not None and any(get_origin(field.kind) is Literal for field in shape.fields)
 
 
@@ -403,7 +421,7 @@ class RecordCodec:
         self._loose_arrays = list(filter(_is_loose_array, codec_fields))
         # The names of the fields of a pydantic model that pydantic's own parser cannot read.
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
-        self._unions = {field.name for field in codec_fields if parent and has_untagged_union(field.kind)}
+        self._unions = {field.name for field in codec_fields if parent and is_guessed(parent, field)}
         self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
         self._has_init_var = any(map(_is_init_var, getattr(shape.of, "__dataclass_fields__", {}).values()))
@@ -463,8 +481,8 @@ class RecordCodec:
                 self._loader_of(name)(text)
             except AmbiguousObject:
                 raise
-            except MISFITS:
-                continue  # A validator of the model may know this form.
+            except Exception:
+                continue  # A member may refuse, in any way, a form that a validator of the model converts.
 
     def load(self, members: dict[str, msgspec.Raw]) -> Any:
         """Build an object from its undecoded properties. Raises one of MISFITS."""
@@ -555,6 +573,7 @@ _record_codec = lru_cache(shapes.CLASSES_CACHED)(RecordCodec)
 def forget_codecs() -> None:
     _record_codec.cache_clear()
     _class_loader.cache_clear()
+    _class_dumper.cache_clear()
 
 
 def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:

@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.relatives import tag_of
-from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of, types_within
+from pynori.api.mapping.shapes import FieldShape, Shape, bare, options_of, shape_of, types_within
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -25,6 +25,13 @@ def has_untagged_union(kind: Any) -> bool:
             return True
         kinds += [argument for argument in get_args(bare(inner)) if get_args(bare(argument)) and argument not in kinds]
     return False
+
+
+def is_guessed(model: Shape, field: FieldShape) -> bool:
+    """Return whether pydantic may have to guess the class of an object in a field of a model."""
+    info = model.of.model_fields[field.attribute]
+    has_function = any(type(note).__name__ == "Discriminator" for note in (info.discriminator, *info.metadata))
+    return any(map(has_untagged_union, options_of(field.kind) if has_function else [field.kind]))
 
 
 def choose_member(members: Sequence[Shape], fitting: Sequence[Shape], names: Collection[str]) -> Shape:

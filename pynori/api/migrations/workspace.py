@@ -20,7 +20,7 @@ import msgspec
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
-from pynori.api.migrations.class_marks import ClassMarks, fields_with_mark
+from pynori.api.migrations.class_marks import ClassMarks, fields_with_mark, has_unsettled_marks
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
@@ -72,7 +72,7 @@ class Workspace:
         self.puts = Puts(partial(_is_current, self._copies))
         self.is_visiting = False
         self.allows_lost_classes = False  # `Collection.migrate` only warns of them.
-        self._class_marks: list[ClassMarks] = []
+        self._class_marks: dict[int, ClassMarks] = {}  # by the `id()` of each document that had marks
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
@@ -138,7 +138,7 @@ class Workspace:
         if self.freezer is not None:
             make_freezable(copy.document)
         if copy.document is not None and copy.baseline is not None and copy.baseline.find(b'"@class"') >= 0:
-            self._class_marks.append(ClassMarks(copy.document))
+            self._class_marks[id(copy.document)] = ClassMarks(copy.document)
         return copy
 
     def visit(self, key: str, function: Callable[[Document], object], has_plain_floats: bool = False) -> None:
@@ -159,10 +159,11 @@ class Workspace:
                 is_replaced = self._call(function, copy)
         else:
             is_replaced = self._call(function, copy)
-        for class_marks in self._class_marks:
+        for class_marks in self._class_marks.values():
             if _is_current(self._copies, class_marks.document):
                 self._restore_classes(class_marks)
         if is_replaced:  # Its numbers may have passed through another library.
+            self._encode_copy(copy)  # Instances get their marks before they become dicts.
             _restore_numbers(document, stored)
         self._keep_copies(key)
 
@@ -204,9 +205,21 @@ class Workspace:
         _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
         return True
 
+    def _encode_copy(self, copy: Copy) -> bytes | None:
+        """Return the JSON of a working copy, with its marks settled also if it had none before."""
+        if copy.document is None:
+            return None
+        body = _encode(copy.document, copy.collection)
+        if body == copy.baseline or id(copy.document) in self._class_marks:
+            return body
+        if not has_unsettled_marks(copy.document, body):
+            return body
+        self._restore_classes(ClassMarks(copy.document, had_marks=False))
+        return _encode(copy.document, copy.collection)
+
     def _keep_copies(self, visited_key: str) -> None:
         for key, copy in self._copies.items():
-            body = None if copy.document is None else _encode(copy.document, copy.collection)
+            body = self._encode_copy(copy)
             if self.freezer is not None and copy.document is not None:
                 self.freezer.freeze(copy.document)
             if copy.is_created and key > visited_key and folded(copy.collection) == self._collection:
