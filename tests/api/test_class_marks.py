@@ -1,6 +1,7 @@
 """The class of an object is never guessed, and its mark never lost, in silence."""
 
 import json
+from collections import deque
 from dataclasses import dataclass, make_dataclass
 from pathlib import Path
 from typing import Annotated
@@ -130,6 +131,9 @@ Dog = make_dataclass("Dog", [("name", str)])
 Owner = make_dataclass("Owner", [("pet", Cat | Dog)])
 Pair = msgspec.defstruct("Pair", [("n", int)], array_like=True)
 Tagged = msgspec.defstruct("Tagged", [("n", int)], tag=True)
+Kennel = make_dataclass("Kennel", [("sizes", dict)])
+Unresolved = make_dataclass("Unresolved", [("n", "Missing")])
+Outer = make_dataclass("Outer", [("inner", Unresolved)])
 DOG = {"@class": "Dog", "name": "Rex"}
 
 
@@ -146,6 +150,11 @@ DOG = {"@class": "Dog", "name": "Rex"}
         ({"a": [DOG]}, lambda row: row["a"].append(Dog("Rex")), {"a": [DOG, DOG]}),
         (DOG, lambda row: row.update(a=Pair(1)), {**DOG, "a": [1]}),
         (DOG, lambda row: row.update(a=pydantic.RootModel[list[int]]([1])), {**DOG, "a": [1]}),
+        ({"a": [DOG]}, lambda row: row.update(a=deque([Dog("Rex")])), {"a": [DOG]}),
+        ({"a": DOG}, lambda row: row.update(a=Kennel({"n": 1})), {"a": {"@class": "Kennel", "sizes": {"n": 1}}}),
+        ({"a": DOG}, lambda row: row.update(a={"b": Cat("Rex")}), {"a": {"b": {**DOG, "@class": "Cat"}}}),
+        ({"a": 1}, lambda row: row.update(a=Unresolved(1)), {"a": {"n": 1}}),
+        ({"a": 1}, lambda row: row.update(a=Outer(Unresolved(1))), {"a": {"inner": {"n": 1}}}),
         (DOG, lambda row: Tagged(1), {"type": "Tagged", "n": 1}),
     ],
 )
@@ -188,3 +197,11 @@ def test_a_union_that_the_model_resolves_is_read(memory):
     memory.put("rows/1", {"converted": {"old": 1}, "chosen": {"n": 2}})
     row = memory.collection(Row)[1]
     assert (row.converted.n, row.chosen) == (1, other(n=2))
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_guess_of_pydantic_raises_where_warnings_are_errors(memory):
+    first, second = (model(name, [("n", int)]) for name in "AB")
+    memory.put("rows/1", {"entry": {"n": 1}})
+    with pytest.raises(RuntimeWarning, match="fits A and B"):
+        memory.collection(model("Row", [("entry", first | second)])).get(1)

@@ -113,9 +113,9 @@ def dump_record(value: object) -> Any:
     kind: Any = type(value)
     try:
         dumper = _class_dumper(kind)
+        return dumper(value) if dumper else value
     except NameError:  # An annotation inside cannot be resolved, but `to_json` needs none.
         return value
-    return dumper(value) if dumper else value
 
 
 def has_struct_tag(kind: type) -> bool:
@@ -479,7 +479,7 @@ class RecordCodec:
                 continue
             try:
                 self._loader_of(name)(text)
-            except AmbiguousObject:
+            except (AmbiguousObject, Warning):  # The program may treat warnings as errors.
                 raise
             except Exception:
                 continue  # A member may refuse, in any way, a form that a validator of the model converts.

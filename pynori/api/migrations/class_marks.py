@@ -7,17 +7,20 @@ A mark of None says that an object is to have none.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import deque
+from collections.abc import Iterator, Mapping, ValuesView
 from typing import Any
 
 from pynori.api.document import Document, encode, unwritable
 from pynori.api.mapping.codec import dump_record, has_struct_tag
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.marks import CLASS
-from pynori.api.mapping.shapes import shape_of
-from pynori.api.migrations.freezing import children_of, containers_in
+from pynori.api.mapping.shapes import is_mapping, options_of
+from pynori.api.migrations.freezing import containers_in, find_shape
 from pynori.api.migrations.numbers import decode_with_texts
-from pynori.api.values import to_json
+from pynori.api.values import registered, to_json
+
+_SEQUENCES = (list, tuple, set, frozenset, deque, ValuesView)
 
 
 def fields_with_mark(value: Any, replaced: Mapping[str, Any]) -> dict[str, Any]:
@@ -35,7 +38,7 @@ def has_unsettled_marks(document: Document, body: bytes) -> bool:
 
 
 def _is_instance(value: object) -> bool:
-    return not isinstance(value, (dict, list, tuple)) and shape_of(type(value)) is not None
+    return not isinstance(value, (dict, list, tuple)) and find_shape(value) is not None
 
 
 def _is_marked(value: object) -> bool:
@@ -48,20 +51,33 @@ def _dump_instance(value: object, needs_mark: bool) -> Any:
         dumped = decode_with_texts(to_json(dump_record(value)))
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
-    if needs_mark and isinstance(dumped, dict) and not has_struct_tag(type(value)):
+    if needs_mark and isinstance(dumped, dict) and not (has_struct_tag(type(value)) or registered(type(value))):
         return {CLASS: marks_of(type(value))[0], **dumped}
     return dumped
 
 
-def _walk(value: Any, name: str, seen: set[int]) -> Iterator[tuple[str, Any]]:
-    """Yield a value and its parts at any depth, each with the name of the nearest field of a mapping."""
+def _walk(value: Any, name: str) -> Iterator[tuple[str, Any]]:
+    """Yield a value and its parts outside of instances, each with the name of the nearest field."""
     yield name, value
-    if id(value) in seen:  # A field that is not stored may refer to its owner.
-        return
-    seen.add(id(value))
-    parts = value.items() if isinstance(value, Mapping) else [(name, part) for part in children_of(value)]
-    for key, part in parts:
-        yield from _walk(part, key, seen)
+    if isinstance(value, Mapping):
+        for key, part in value.items():
+            yield from _walk(part, key)
+    elif isinstance(value, _SEQUENCES):
+        for item in value:
+            yield from _walk(item, name)
+
+
+def _has_unmarked_member(instance: object) -> bool:
+    """Return whether a mapping without a mark stands for a member of a union in a field of an instance."""
+    shape = find_shape(instance)
+    assert shape is not None
+    for field in shape.fields:
+        value = shape.value_of(instance, field)
+        if field.is_stored and isinstance(value, Mapping) and CLASS not in value:
+            options = options_of(field.kind)
+            if len(options) > 1 and not any(map(is_mapping, options)):
+                return True
+    return False
 
 
 class ClassMarks:
@@ -72,13 +88,13 @@ class ClassMarks:
         self._originals = containers_in(document) if had_marks else {}  # This keeps each `id()` in use.
         objects = {key: part for key, part in self._originals.items() if isinstance(part, dict)}
         self._stored_nulls = {key for key, part in objects.items() if part.get(CLASS, "") is None}
-        self._vanished: list[Any] = []  # the marks of the objects that the document no longer has
+        self._vanished_count = 0  # of the marked objects that the document no longer has
 
     def settle(self) -> list[str]:
         """Mark new instances and remove marks of None. Return the fields whose objects may have lost their marks."""
         kept = containers_in(self.document)
-        self._vanished = [part[CLASS] for key, part in self._originals.items() if key not in kept and _is_marked(part)]
-        suspects = self._find_suspects() if self._vanished else []
+        self._vanished_count = sum(key not in kept and _is_marked(part) for key, part in self._originals.items())
+        suspects = self._find_suspects() if self._vanished_count else []
         fields = self._copy(self.document)
         self.document.clear()
         self.document.update(fields)
@@ -88,24 +104,25 @@ class ClassMarks:
         """Return the fields with new unmarked mappings, unless new objects account for all vanished marks."""
         marked_count = 0
         names: dict[str, None] = {}
-        vanished_names = set(map(str, self._vanished))
-        for name, part in _walk(self.document, "", set()):
-            if _is_instance(part):
-                marked_count += not vanished_names.isdisjoint(marks_of(type(part)))
+        for name, part in _walk(self.document, ""):
+            if _is_instance(part) and _has_unmarked_member(part):
+                names[name] = None
+            elif _is_instance(part):  # Its class decides which marks it needs.
+                marked_count += sum(map(_is_instance, containers_in(part).values()))
             elif isinstance(part, Mapping) and id(part) not in self._originals:
                 if CLASS in part:
                     marked_count += 1
                 elif part:
                     names[name] = None
-        return list(names) if marked_count < len(self._vanished) else []
+        return list(names) if marked_count < self._vanished_count else []
 
     def _copy(self, value: Any, has_marked_sibling: bool = False) -> Any:
         """Return a value as it is to be stored. The function may use one object in several places."""
-        if isinstance(value, list | tuple):
+        if isinstance(value, _SEQUENCES) and not registered(type(value)):
             has_marked_item = any(map(_is_marked, value))
             return [self._copy(item, has_marked_item) for item in value]
         if _is_instance(value):
-            return self._copy(_dump_instance(value, has_marked_sibling or bool(self._vanished)))
+            return self._copy(_dump_instance(value, has_marked_sibling or self._vanished_count > 0))
         if not isinstance(value, Mapping):
             return value
         fields = dict(value)

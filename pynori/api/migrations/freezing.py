@@ -12,7 +12,7 @@ from collections import deque
 from typing import Any, NoReturn
 
 from pynori.api.document import Document
-from pynori.api.mapping.shapes import shape_of
+from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.errors import InvalidArgument
 
 
@@ -54,13 +54,21 @@ _MUTABLE = (list, dict, set, deque)
 _LEAVES = frozenset((str, int, float, bool, type(None)))
 
 
+def find_shape(value: object) -> Shape | None:
+    """Return the shape of an object's class, or None if it has none or its annotations cannot be resolved."""
+    try:
+        return shape_of(type(value))
+    except NameError:
+        return None
+
+
 def children_of(value: Any) -> list[Any]:
     """Return the items of a container, the keys and values of a dict, or the fields of an object."""
     if isinstance(value, dict):
         return [*value, *value.values()]
     if isinstance(value, (*_MUTABLE, tuple)):
         return list(value)
-    shape = shape_of(type(value))
+    shape = find_shape(value)
     return [] if shape is None else [shape.value_of(value, field) for field in shape.fields]
 
 
