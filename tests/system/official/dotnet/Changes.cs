@@ -7,7 +7,9 @@ static class Changes
         var one = new Inbox<DocumentChange>(changes.ForDocument("PRODUCTS/2"));
         var orders = new Inbox<DocumentChange>(changes.ForDocumentsInCollection<Order>());
         using var session = store.OpenShop();
-        Equal("orders/1", orders.Next().Id);
+        List<string> heard = [orders.Next().Id, orders.Next().Id, orders.Next().Id];
+        if (IsSharded) heard.Sort(); // Order holds only within a shard.
+        Equal(["orders/1", "orders/2", "orders/3"], heard);
         Equal(session.Advanced.GetChangeVectorFor(session.Load<Product>("products/2")), one.Next().ChangeVector);
         session.Delete("products/2");
         session.SaveChanges();
