@@ -5,6 +5,8 @@ A session is not redirected: a program may open an archive by name, and fill the
 
 from __future__ import annotations
 
+import threading
+
 from pynori.api.names import folded
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -12,15 +14,21 @@ from pynori.runtime.reporting.callers import warn_caller
 class Bindings:
     def __init__(self) -> None:
         self._names: dict[str, str] = {}  # By default name: that name once it is opened, or else the first other one.
+        self._lock = threading.RLock()
+
+    def renew_lock(self) -> None:
+        """Replace the lock in the child of a fork, where the thread that held it may be gone."""
+        self._lock = threading.RLock()
 
     def note(self, default: str | None, name: str) -> None:
         """Record that a class with this default collection was opened under a name."""
         if default is None:
             return
-        if folded(name) == folded(default):
-            self._names[default] = default
-        else:
-            self._names.setdefault(default, name)
+        with self._lock:
+            if folded(name) == folded(default):
+                self._names[default] = default
+            else:
+                self._names.setdefault(default, name)
 
     def warn_if_bound_elsewhere(self, default: str) -> None:
         if (name := self._names.get(default, default)) != default:

@@ -517,6 +517,7 @@ def leave_folders() -> None:
 def _rejoin_all() -> None:
     """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
     for each in _in_use.members():
+        each.bindings.renew_lock()
         if each.reopen is not None:
             each._use(each.reopen())
 
