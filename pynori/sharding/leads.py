@@ -1,7 +1,7 @@
 """Plans which Member comes first in each shard, so that the nodes lead equal numbers of a database's shards.
 
-The first Member serves a shard's requests, and a strong group makes it its leader. Both kinds of group hand over by
-themselves when the order of their Members changes, so a plan only names the new first Members.
+A strong group makes its first Member its leader, and hands over by itself when the order of its Members changes. So a
+plan only names the new first Members.
 """
 
 from __future__ import annotations

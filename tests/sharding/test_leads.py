@@ -7,6 +7,7 @@ from collections import Counter
 from pynori.sharding.leads import plan_leads
 from tests.sharding.test_copy import run
 from tests.sharding.transfers import Transfers
+from tests.strong.clusters import STRONG
 from tests.waiting import wait_until
 
 
@@ -33,7 +34,7 @@ def test_a_plan_is_as_even_as_any_and_leaves_even_leads_alone():
 
 def test_spread_evens_out_the_leads_under_load_around_a_fixed_order(own_cluster):
     cluster = own_cluster
-    with cluster.database(3, 3, Settings={"Sharding.MoveShards": "false"}) as db:
+    with cluster.database(3, 3, Settings={**STRONG, "Sharding.MoveShards": "false"}) as db:
         reorder(db, 0)
         reorder(db, 1, is_fixed=True)
         assert run("cluster", "spread", "--dry-run", "--url", db.url).stdout.count("the lead from C") >= 2
@@ -46,8 +47,15 @@ def test_spread_evens_out_the_leads_under_load_around_a_fixed_order(own_cluster)
         assert (transfers.failures, transfers.faults(db)) == ([], [])
 
 
+def test_eventual_shards_keep_their_leads_since_a_handover_can_make_conflicts(cluster):
+    with cluster.database(3, 3) as db:
+        reorder(db, 0)
+        reorder(db, 1)
+        assert "the lead from" not in run("cluster", "spread", "--dry-run", "--url", db.url).stdout
+
+
 def test_a_node_leads_again_after_its_restart(own_cluster):
-    db = own_cluster.create(3, 3)
+    db = own_cluster.create(3, 3, Settings=STRONG)
     own_cluster.nodes[1].kill()
     wait_until(lambda: "B" not in first_members(db))
     own_cluster.nodes[1].start()
