@@ -11,7 +11,7 @@ from pynori.sharding.eventual import held_parts
 from pynori.sharding.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
 from tests.robustness.simulation.sharded_batches import before_the_decision, create, remove
-from tests.sharding.databases import EVENTUAL, Refused, put
+from tests.sharding.databases import Refused, put
 
 
 @pytest.fixture
@@ -167,8 +167,7 @@ def test_a_part_that_has_reached_only_a_new_shard_is_not_written_twice(cluster):
 
 @pytest.mark.parametrize("is_silent", [False, True])
 def test_a_new_shard_does_not_keep_a_part_of_a_batch_that_is_given_up(cluster, is_silent):
-    unbalanced = EVENTUAL | {"Sharding.MoveShards": "false"}  # Node C must keep both leads.
-    db, (first, second) = create(cluster, "CA", "CB", settings=unbalanced)
+    db, (first, second) = create(cluster, "CA", "CB")
     with mock.patch.object(Resharding, "_fence_and_switch", mock.AsyncMock()):
         db.ask("POST", "/admin/resharding/split", name=NAME, shard=1, replicationFactor=1)
         cluster.wait(3)
