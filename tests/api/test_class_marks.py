@@ -134,6 +134,8 @@ Tagged = msgspec.defstruct("Tagged", [("n", int)], tag=True)
 Kennel = make_dataclass("Kennel", [("sizes", dict)])
 Unresolved = make_dataclass("Unresolved", [("n", "Missing")])
 Outer = make_dataclass("Outer", [("inner", Unresolved)])
+Home = make_dataclass("Home", [("pet", Dog)])
+BYTES = {"@class": "bytes", "base64": "/w=="}
 DOG = {"@class": "Dog", "name": "Rex"}
 
 
@@ -142,7 +144,7 @@ DOG = {"@class": "Dog", "name": "Rex"}
     ("before", "change", "after"),
     [
         ({"a": {"pet": DOG}}, lambda row: row.update(a=Owner(Dog("Rex"))), {"a": {"@class": "Owner", "pet": DOG}}),
-        ({"a": 1}, lambda row: row.update(a=Owner(Dog("Rex"))), {"a": {"pet": DOG}}),
+        ({"a": 1}, lambda row: row.update(a=Owner(Dog("Rex"))), {"a": {"@class": "Owner", "pet": DOG}}),
         ({"pet": DOG, "a": 1}, lambda row: Owner(Dog("Rex")), {"pet": DOG}),
         ({"a": 1}, lambda row: row.update(a=Debit(1)), {"a": {"@class": "debit", "cents": 1}}),
         ({"a": 1}, lambda row: row.update(a={"@class": None, "n": 1}), {"a": {"n": 1}}),
@@ -154,7 +156,12 @@ DOG = {"@class": "Dog", "name": "Rex"}
         ({"a": DOG}, lambda row: row.update(a=Kennel({"n": 1})), {"a": {"@class": "Kennel", "sizes": {"n": 1}}}),
         ({"a": DOG}, lambda row: row.update(a={"b": Cat("Rex")}), {"a": {"b": {**DOG, "@class": "Cat"}}}),
         ({"a": 1}, lambda row: row.update(a=Unresolved(1)), {"a": {"n": 1}}),
-        ({"a": 1}, lambda row: row.update(a=Outer(Unresolved(1))), {"a": {"inner": {"n": 1}}}),
+        ({"a": 1}, lambda row: row.update(a=Outer(Unresolved(1))), {"a": {"@class": "Outer", "inner": {"n": 1}}}),
+        ({"pet": DOG}, lambda row: Home(Dog("Rex")), {"pet": {"name": "Rex"}}),
+        (DOG, lambda row: {"pet": dict(row)}, {"pet": DOG}),
+        ({"a": 1}, lambda row: model("Blob", [("b", bytes)])(b=b"\xff"), {"b": BYTES}),
+        ({"a": 1}, lambda row: {"a": model("Blob", [("b", bytes)])(b=b"\xff")}, {"a": {"@class": "Blob", "b": BYTES}}),
+        ({"a": [DOG, {"name": "Tom"}]}, lambda row: {"a": list(map(dict, row["a"]))}, {"a": [DOG, {"name": "Tom"}]}),
         (DOG, lambda row: Tagged(1), {"type": "Tagged", "n": 1}),
     ],
 )
@@ -168,6 +175,38 @@ def test_an_instance_does_not_hide_a_lost_mark(memory):
     memory.put("rows/1", {"a": {"pet": DOG}})
     with pytest.raises(errors.InvalidArgument, match="@class"):
         memory.migrate([Migration("change", "Rows", lambda row: row.update(a=Owner({"name": "Rex"})))])
+    with pytest.raises(errors.InvalidArgument, match="@class"):
+        memory.migrate([Migration("change", "Rows", lambda row: {"a": {"pet": {"name": "Rex"}}, "b": Dog("Max")})])
+
+
+def test_a_put_of_a_step_keeps_a_stored_mark_of_null(memory):
+    def copy(row, step):
+        step.put("others/1", {**row, "b": {"@class": None, "n": 1}})
+
+    memory.put("rows/1", {"a": {"@class": None}})
+    memory.migrate([Migration("copy", "Rows", copy)])
+    assert memory.get("others/1") == {"a": {"@class": None}, "b": {"n": 1}}
+
+
+def test_the_migration_of_a_collection_adds_no_marks_to_plain_documents(memory):
+    memory.put("rows/1", {"a": 1})
+    memory.collection("Rows").migrate(lambda row: row.update(a=Home(Dog("Rex"))), name="change")
+    assert memory.get("rows/1") == {"a": {"pet": {"name": "Rex"}}}
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_function_decides_also_in_a_list_or_an_optional(memory):
+    first, second = (Annotated[model(name, [("n", int)]), pydantic.Tag(name)] for name in "AB")
+    chosen = Annotated[first | second, pydantic.Discriminator(lambda fields: "B")]
+    memory.put("rows/1", {"many": [{"n": 1}], "maybe": {"n": 1}})
+    row = memory.collection(model("Row", [("many", list[chosen]), ("maybe", chosen | None)]))[1]
+    assert type(row.many[0]).__name__ == type(row.maybe).__name__ == "B"
+
+
+def test_pydantic_does_not_ignore_an_unknown_mark_in_silence(memory):
+    memory.put("rows/1", {"pet": {"@class": "Horse", "name": "Ed"}})
+    with pytest.warns(RuntimeWarning, match="guessed"):
+        memory.collection(model("Row", [("pet", Cat | Dog)])).get(1)
 
 
 @pytest.mark.filterwarnings("error")

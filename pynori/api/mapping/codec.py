@@ -35,16 +35,19 @@ import msgspec
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
 from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_like_default
+from pynori.api.mapping.contents import bound_shape, content_of, is_named_tuple, shapes_within
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
-from pynori.api.mapping.history import has_declared_mark
+from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.marks import CLASS as CLASS
-from pynori.api.mapping.marks import mark_to_store, shape_marked
+from pynori.api.mapping.marks import mark_to_store, shape_marked, sole_shape_marked
 from pynori.api.mapping.microseconds import keep_seconds
+from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
-from pynori.api.mapping.unions import AmbiguousObject, choose_member, has_untagged_union, is_guessed
+from pynori.api.mapping.unions import AmbiguousObject, choose_member, count_known, has_untagged_union, is_guessed
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
+from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.time.builtin import unfrozen
 
 # The errors that mean that a value or a document does not fit its type.
@@ -77,6 +80,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     classes = tuple(shape.of for shape in records if shape.library != "typed dict")
     typed_dicts = [shape for shape in records if shape.library == "typed dict"]
     untagged = {shape.of for shape in records if not _needs_mark(shape, parent, len(records) > 1)}
+    codec_of = _codecs_for(options)
 
     # The codecs of the classes that need no `@class`. They are created at their first use, since a class may contain
     # itself.
@@ -89,20 +93,46 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
             shape = shape_of(type(value))
             assert shape is not None
             if type(value) in untagged:
-                return untagged_codecs.setdefault(type(value), _record_codec(shape)).dump(value)
-            return {CLASS: mark_to_store(records, shape), **_record_codec(shape).members(value)}
+                return untagged_codecs.setdefault(type(value), codec_of(shape)).dump(value)
+            return {CLASS: mark_to_store(records, shape), **codec_of(shape).members(value)}
         if len(typed_dicts) == 1 and isinstance(value, dict):
-            return _record_codec(typed_dicts[0]).dump(value)
+            return codec_of(typed_dicts[0]).dump(value)
         if len(records) == 1 and records[0].library == "pydantic" and isinstance(value, Mapping):
-            return _record_codec(records[0]).dump_mapping(value)
+            return codec_of(_shape_meant(records, value) or records[0]).dump_data(value)
         if value is None:
             return None
         for option, dumper in other_dumpers:
             if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
                 return dumper(value)
-        return value
+        if not records or (shape := _shape_meant(records, value)) is None:
+            return value
+        return _if_marked(value, codec_of(shape).dump_data(value))
 
     return dump
+
+
+def _codecs_for(options: list[Any]) -> Callable[[Shape], RecordCodec]:
+    """Return a function that finds the codec of a class, with the type arguments that a union gives it."""
+    origins = list(map(origin_of, options))
+    kinds = {
+        origin_of(option): option for option in options if shape_of(option) and origins.count(origin_of(option)) == 1
+    }
+    return cache(lambda shape: _record_codec(bound_shape(kinds.get(shape.of, shape.of))))
+
+
+def _shape_meant(records: list[Shape], value: Any) -> Shape | None:
+    """Return the class for which a mapping, or the bare value of a root model, stands."""
+    if not isinstance(value, Mapping):
+        return next((shape for shape in records if shape.root), None)
+    if isinstance(mark := value.get(CLASS), str):
+        return sole_shape_marked(records, mark)
+    tagged = [shape for shape in records if tag_of(shape) in list(value.items())] if len(records) > 1 else []
+    return max(tagged or records, key=lambda shape: count_known(shape, value))
+
+
+def _if_marked(value: Any, dumped: Any) -> Any:
+    """Return the dumped form of a value if that has marks. Otherwise its library writes the value."""
+    return dumped if dumped is not value and _CLASS_SUFFIX in to_json(dumped) else value
 
 
 _class_dumper = lru_cache(shapes.CLASSES_CACHED)(dumper_of)
@@ -125,7 +155,11 @@ def has_struct_tag(kind: type) -> bool:
 
 def needs_no_dumper(shape: Shape) -> bool:
     """Return whether `to_json` can take every object of exactly this class as it is."""
-    return not registered(shape.of) and not has_declared_mark(shape.of) and _record_codec(shape).changes_nothing
+    return (
+        not registered(shape.of)
+        and not has_declared_mark(shape.of)
+        and _record_codec(bound_shape(shape.of)).changes_nothing
+    )
 
 
 def _record_shapes(options: list[Any]) -> list[Shape]:
@@ -161,6 +195,9 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return partial(_dump_bytes, parent.of.model_config.get("ser_json_bytes", "utf8"))
     if origin is OrderedDict and parent is None:
         return partial(_dump_ordered, dumper_of(item_of(kind)))
+    if _is_tuple_of_records(kind):
+        content_dumper = cache(lambda: dumper_of(content_of(kind), parent))  # A class may contain itself.
+        return lambda value: _if_marked(value, dumper(value)) if (dumper := content_dumper()) else value
     if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
         return None
     is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
@@ -179,6 +216,10 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return dict(zip(value, dumped, strict=True)) if isinstance(value, Mapping) else dumped
 
     return dump
+
+
+def _is_tuple_of_records(kind: Any) -> bool:
+    return is_named_tuple(kind) and any(shapes_within(content_of(kind)))
 
 
 def _dump_ordered(item_dumper: Dumper | None, value: Any) -> Any:
@@ -254,7 +295,11 @@ def _native_loader(kind: Any) -> Loader | None:
 
 def _load_with_unions(model: Any, text: bytes) -> Any:
     value = model.model_validate_json(text)
-    if text.startswith(b"{") and (shape := shape_of(model)) is not None:
+    shape = shape_of(model)
+    assert shape is not None
+    if shape.root is not None:
+        _record_codec(shape).check_unions({shape.root.name: msgspec.Raw(text)})
+    elif text.startswith(b"{"):
         _record_codec(shape).check_unions(_members(text))
     return value
 
@@ -268,6 +313,8 @@ def _escapes_msgspec(kind: Any) -> bool:
     """Return whether msgspec cannot read this type itself."""
     if origin_of(kind) in CONTAINERS or _is_enum_literal(kind):
         return True
+    if is_named_tuple(kind):
+        return any(shape.library == "pydantic" for shape in shapes_within(content_of(kind)))
     shape = shape_of(kind)
     return _needs_own_loader(kind) or (
         shape is not None and (shape.library == "pydantic" or _has_private_fields(shape))
@@ -325,7 +372,10 @@ def _loader_by_parts(kind: Any) -> Loader:
     if shapes.is_array(kind):
         return lambda text: _array_of(decode(text), shapes.dtype_of(kind))
     if (shape := shape_of(kind)) is not None:
-        return lambda text: _load_record([shape], _members(text))
+        return partial(_load_record, [shape], _codecs_for([kind]))
+    if _is_tuple_of_records(kind):
+        load_items = _loader_by_parts(content_of(kind))
+        return lambda text: origin(*load_items(text))
     if _is_enum_literal(kind):
         return partial(_load_literal, get_args(shapes.bare(kind)))
     if origin is bytes:
@@ -358,6 +408,7 @@ def _array_of(values: Any, dtype: Any) -> Any:
 def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     """Return a loader that follows `@class` if there is one, and otherwise takes a member that fits (`unions.py`)."""
     records = _record_shapes(options)
+    codec_of = _codecs_for(options)
     # Try `str` last, because a string may be the stored form of another member, such as a date.
     loaders = [
         (shape_of(option), loader_of(option)) for option in sorted(options, key=lambda option: origin_of(option) is str)
@@ -376,8 +427,8 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     def load(text: bytes) -> Any:
         if takes_none and text == b"null":
             return None
-        if records and text.startswith(b"{") and CLASS in (members := _members(text)):
-            return _load_record(records, members)
+        if records and text.startswith(b"{") and CLASS in _members(text):
+            return _load_record(records, codec_of, text)
         reasons = []
         for shape, loader in loaders:
             try:
@@ -395,12 +446,24 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     return load
 
 
-def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
+def _load_record(declared: list[Shape], codec_of: Callable[[Shape], RecordCodec], text: bytes) -> Any:
     """Build an object of a declared class, or of the subclass that `@class` names."""
     shape = declared[0]
+    if shape.root is not None and not text.startswith(b"{"):
+        return codec_of(shape).load_root(text)
+    members = _members(text)
     if CLASS in members and CLASS not in shape.by_name:
-        shape = shape_marked(declared, decode(members.pop(CLASS)), members)
-    return _record_codec(shape).load(members)
+        mark = decode(members.pop(CLASS))
+        if shape.root is not None and len(declared) == 1 and _is_mark_in(shape.root.kind, mark):
+            return codec_of(shape).load_root(text)
+        shape = shape_marked(declared, mark, members)
+    return codec_of(shape).load(members) if shape.root is None else codec_of(shape).load_root(to_json(members))
+
+
+def _is_mark_in(kind: Any, mark: Any) -> bool:
+    """Return whether a mark belongs to the value of a root model, rather than to the model."""
+    family = (shape for base in shapes_within(kind) for shape in base.family() if shape.root is None)
+    return mark == "bytes" or any(mark in marks_of(shape.of) for shape in family)
 
 
 # ---------------------------------------------------------------- classes
@@ -414,7 +477,8 @@ class RecordCodec:
         self._fields = {name: field for field in shape.fields for name in field.other_names} | shape.by_name
         self._form = current_form_of(shape.of)
         parent = shape if shape.library == "pydantic" else None
-        codec_fields = [field for field in shape.fields if field.is_stored and not field.is_custom]
+        fields = {field.name: field for field in ([shape.root] if shape.root else shape.fields)}
+        codec_fields = [field for field in fields.values() if field.is_stored and not field.is_custom]
         self._dumpers = [
             (field, dumper) for field in codec_fields if (dumper := dumper_of(field.kind, parent)) is not None
         ]
@@ -423,19 +487,29 @@ class RecordCodec:
         self._escaping = {field.name for field in codec_fields if parent and _escapes_pydantic(field.kind)}
         self._unions = {field.name for field in codec_fields if parent and is_guessed(parent, field)}
         self._is_native = not _has_private_fields(shape)  # `to_json` would not leave out any of its fields
-        self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
+        self._loader_of = cache(lambda name: loader_of(fields[name].kind))
         self._has_init_var = any(map(_is_init_var, getattr(shape.of, "__dataclass_fields__", {}).values()))
         self.changes_nothing = self._is_native and not self._dumpers  # `dump` returns every object as it is
         let_vectors_compare(shape)
 
     def dump(self, value: Any) -> Any:
         """Prepare an object for `to_json`: return it as it is if that loses nothing, or else a dict."""
+        if self._shape.root is not None:
+            dumped = self.dump_data(value.root)
+            return value if dumped is value.root else dumped
         prepared = self._prepared_members(value) if self._dumpers else {}
         return value if not prepared and self._is_native else self.members(value, prepared)
 
-    def dump_mapping(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Prepare a mapping that stands for an object of the class."""
-        prepared = {field.name: dumper(value[field.name]) for field, dumper in self._dumpers if field.name in value}
+    def dump_data(self, value: Any) -> Any:
+        """Prepare what stands for an object of the class: a mapping, or the value of a root model."""
+        if self._shape.root is not None:
+            return next((_if_marked(value, dumper(value)) for _, dumper in self._dumpers), value)
+        prepared = {
+            name: dumper(value[name])
+            for field, dumper in self._dumpers
+            for name in (field.name, *field.other_names)
+            if name in value and self._fields[name] is field
+        }
         return value if all(dumped is value[name] for name, dumped in prepared.items()) else {**value, **prepared}
 
     def _prepared_members(self, value: Any) -> dict[str, Any]:
@@ -459,6 +533,9 @@ class RecordCodec:
         known.
         """
         shape = self._shape
+        if shape.root is not None:  # An object has room for one mark, which is going to be the model's.
+            dumped = self.dump(value)
+            return dumped if isinstance(dumped, dict) and CLASS not in dumped else {**pydantic_members(value, set())}
         if own is None:
             own = self._prepared_members(value)
         if shape.library == "pydantic":
@@ -490,11 +567,12 @@ class RecordCodec:
         if self._form.is_needed_to_read:
             members = self._form.of_members(members)
         values = {}
+        doubts: list[str] = []
         for name, raw in members.items():
             field = self._fields.get(name)
             if shape.library == "pydantic":
                 if not name.endswith(CLASS):
-                    values[name] = self._for_pydantic(field, bytes(raw))
+                    values[name] = self._for_pydantic(field, bytes(raw), doubts)
             elif field is not None:
                 try:
                     values[name] = configure_like_default(field, self._loader_of(name)(bytes(raw)))
@@ -506,18 +584,36 @@ class RecordCodec:
                 values[field.name] = values[field.name].astype(decode(bytes(dtype)))
         if shape.library == "pydantic":
             self.check_unions(members)
-            return shape.of.model_validate(values, strict=False)
+            return self._validate(values, doubts)
         return self._build_object(values)
 
-    def _for_pydantic(self, field: FieldShape | None, text: bytes) -> Any:
-        """Return the value to pass to `model_validate` for one property: loaded here if need be, or plain data."""
+    def load_root(self, text: bytes) -> Any:
+        """Build a root model from its JSON. Raises one of MISFITS."""
+        root = self._shape.root
+        assert root is not None
+        doubts: list[str] = []
+        self.check_unions({root.name: msgspec.Raw(text)})
+        return self._validate(self._for_pydantic(root, text, doubts), doubts)
+
+    def _validate(self, data: Any, doubts: list[str]) -> Any:
+        value = self._shape.of.model_validate(data, strict=False)
+        for doubt in doubts:
+            warn_caller(doubt)
+        return value
+
+    def _for_pydantic(self, field: FieldShape | None, text: bytes, doubts: list[str]) -> Any:
+        """Return the value to pass to `model_validate` for one property: loaded here if need be, or plain data.
+
+        pydantic ignores the marks in plain data. A warning of that is added to `doubts`.
+        """
         if field is not None and not field.is_custom and (field.name in self._escaping or _CLASS_SUFFIX in text):
             try:
                 return self._loader_of(field.name)(text)
             except AmbiguousObject:
                 raise
-            except MISFITS:
-                pass  # a validator of the model may know this form, and pydantic words the error
+            except MISFITS as error:  # A validator of the model may know this form, and pydantic words the error.
+                if field.name in self._unions and _CLASS_SUFFIX in text:
+                    doubts.append(f"the classes in `{field.name}` are guessed, since its marks do not fit: {error}")
         return decode(text)
 
     def _build_object(self, values: dict[str, Any]) -> Any:

@@ -6,15 +6,16 @@ exact text. JSON that does not fit its annotation stays as it is, for the class 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, TypeVar, get_args, get_type_hints
+from typing import Any, get_args
 
 import msgspec
 
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping import shapes
+from pynori.api.mapping.contents import content_of, shapes_within
 from pynori.api.mapping.marks import CLASS, shape_marked
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
@@ -34,7 +35,7 @@ class CurrentForm:
     def __init__(self, kind: Any, fits: Callable[[Any, bytes], bool]) -> None:
         self._kind = kind
         self._fits = fits
-        classes = list(_shapes_within(kind, set()))
+        classes = list(shapes_within(kind))
         for shape in classes:
             _validate(shape)
         # A library reads its own aliases, so only `Formerly` needs a conversion before a read.
@@ -89,7 +90,7 @@ class CurrentForm:
         kind = self._option_for(kind, text)
         if registered(shapes.origin_of(kind)):
             return text
-        if (content := _content_of(kind)) is not None:
+        if (content := content_of(kind)) is not None:
             return self._convert_value(content, text)
         stored: Any = texts_of_items(text) if is_list(text) else members_of(text)
         current = stored
@@ -114,7 +115,7 @@ class CurrentForm:
         bindings = dict(zip(getattr(shape.of, "__parameters__", ()), type_arguments, strict=False))
         for field in shape.fields:
             if field.name in members:
-                members[field.name] = self._convert_value(_bind(field.kind, bindings), members[field.name])
+                members[field.name] = self._convert_value(shapes.bind(field.kind, bindings), members[field.name])
         return members
 
     def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:
@@ -148,7 +149,7 @@ def report_missed_name(kind: Any, message: str) -> None:
 
     A class that has only aliases gets a warning, since version 0.3.0 runs its queries.
     """
-    family = (shape for base in _shapes_within(kind, set()) for shape in base.family())
+    family = (shape for base in shapes_within(kind) for shape in base.family())
     if any(field.former_names for shape in family for field in shape.fields):
         raise InvalidQuery(message)
     warn_caller(message)
@@ -157,37 +158,6 @@ def report_missed_name(kind: Any, message: str) -> None:
 def _move(members: Members, source: str, target: str) -> None:
     if source in members:
         members[target] = members.pop(source)
-
-
-def _bind(kind: Any, bindings: dict[Any, Any]) -> Any:
-    """Replace the type variables in the annotation of a generic class's field."""
-    if isinstance(kind, TypeVar):
-        return bindings.get(kind, Any)
-    variables = getattr(kind, "__parameters__", ()) if bindings and get_args(kind) else ()
-    return kind[tuple(bindings.get(variable, Any) for variable in variables)] if variables else kind
-
-
-def _content_of(kind: Any) -> Any:
-    """Return the annotation of what is stored for a class without named properties, and None for any other type."""
-    origin = shapes.origin_of(kind)
-    if getattr(origin, "__pydantic_root_model__", False):
-        return origin.model_fields["root"].annotation
-    if (config := getattr(origin, "__struct_config__", None)) is not None and config.array_like:
-        tags = [] if config.tag is None else [Any]
-        return tuple.__class_getitem__((*tags, *(field.type for field in msgspec.structs.fields(origin))))
-    if hasattr(origin, "_fields") and shapes.is_a(origin, tuple):
-        with suppress(NameError):  # pydantic also resolves local names.
-            return tuple.__class_getitem__(tuple(get_type_hints(origin).values()))
-    return None
-
-
-def _shapes_within(kind: Any, entered: set[Any]) -> Iterator[Shape]:
-    for inner in shapes.types_within(kind):
-        if (shape := shape_of(inner)) is not None:
-            yield shape
-        if (content := _content_of(inner)) is not None and inner not in entered:
-            entered.add(inner)
-            yield from _shapes_within(content, entered)
 
 
 @lru_cache(shapes.CLASSES_CACHED)

@@ -85,6 +85,11 @@ def is_view_of(view: Shape, relative: str) -> bool:
     return any(view.by_name.keys() <= sibling.by_name.keys() for sibling in siblings)
 
 
+def has_base(kind: type) -> bool:
+    """Return whether a class derives from one with fields, as which its objects could be read."""
+    return any(shape is not None and shape.fields for shape in map(_shape_or_none, kind.__mro__[1:]))
+
+
 def _partners_of(classes: set[type]) -> set[type]:
     with _lock:
         return {partner for member in classes for partner in _partners.get(member, ())}

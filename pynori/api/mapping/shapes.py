@@ -69,6 +69,7 @@ class Shape:
         self.library = library
         self.fields = fields
         self.is_passive = is_passive
+        self.root: FieldShape | None = None  # The value of a pydantic root model, which is stored in place of fields.
         self.by_attribute = {field.attribute: field for field in fields}
         self.by_name = {field.name: field for field in fields}
         uses = Counter(name for field in fields for name in (field.name, *field.other_names))
@@ -225,8 +226,6 @@ def _constant(value: Any) -> Any:
 
 
 def _of_pydantic(model: Any) -> Shape:
-    if getattr(model, "__pydantic_root_model__", False):
-        return Shape(model, "pydantic", [], is_passive=False)
     if not getattr(model, "__pydantic_complete__", True):
         model.model_rebuild(raise_errors=False)
     decorators = model.__pydantic_decorators__
@@ -251,6 +250,10 @@ def _of_pydantic(model: Any) -> Shape:
         )
         former_names = with_derived_names(model, former_names + inner_names) + _inherited_names(model, attribute)
         fields.append(_with_names(field, _choices_of(model, attribute), former_names))
+    if getattr(model, "__pydantic_root_model__", False):
+        shape = Shape(model, "pydantic", [], is_passive=False)
+        shape.root = fields[0]
+        return shape
     has_code = (
         decorators.validators
         or decorators.field_validators
@@ -275,14 +278,35 @@ def bare(kind: Any) -> Any:
     if kind is Any:
         return kind
     while True:
-        if get_origin(kind) in _WRAPPERS:
+        origin: Any = get_origin(kind)
+        if origin in _WRAPPERS:
             kind = get_args(kind)[0]
         elif hasattr(kind, "__supertype__"):
             kind = kind.__supertype__
         elif type(kind).__name__ == "TypeAliasType":
             kind = kind.__value__
+        elif origin and _is_alias(origin) and not _has_alias(origin.__value__):  # A recursive one would have no end.
+            kind = bind(origin.__value__, dict(zip(origin.__type_params__, get_args(kind), strict=False)))
         else:
             return Any if isinstance(kind, typing.TypeVar) or kind is object else unfrozen(kind)
+
+
+def _is_alias(kind: Any) -> bool:
+    return type(kind).__name__ == "TypeAliasType"
+
+
+def _has_alias(kind: Any) -> bool:
+    """Return whether an annotation contains an alias, or a string that may name one."""
+    is_string = isinstance(kind, str | typing.ForwardRef)
+    return is_string or _is_alias(get_origin(kind) or kind) or any(map(_has_alias, get_args(kind)))
+
+
+def bind(kind: Any, bindings: dict[Any, Any]) -> Any:
+    """Replace the type variables in an annotation."""
+    if isinstance(kind, typing.TypeVar):
+        return bindings.get(kind, Any)
+    variables = getattr(kind, "__parameters__", ()) if bindings and get_args(kind) else ()
+    return kind[tuple(bindings.get(variable, Any) for variable in variables)] if variables else kind
 
 
 def origin_of(kind: Any) -> Any:
@@ -293,7 +317,7 @@ def origin_of(kind: Any) -> Any:
     origin = get_origin(kind)
     if origin is None:
         return kind
-    return origin_of(origin) if type(origin).__name__ == "TypeAliasType" else origin
+    return origin_of(origin) if _is_alias(origin) else origin
 
 
 def options_of(kind: Any) -> list[Any]:

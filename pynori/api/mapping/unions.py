@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Any, get_args
+from typing import Annotated, Any, get_args, get_origin
 
+from pynori.api.mapping.contents import bound_shape, content_of
 from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.relatives import tag_of
-from pynori.api.mapping.shapes import FieldShape, Shape, bare, options_of, shape_of, types_within
+from pynori.api.mapping.shapes import FieldShape, Shape, bare, options_of, shape_of
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -16,29 +17,65 @@ class AmbiguousObject(ValueError):
 
 
 def has_untagged_union(kind: Any) -> bool:
-    """Return whether a kind contains, at any depth, a union of classes that no tag field tells apart."""
-    classes = filter(None, map(shape_of, types_within(kind)))
-    kinds = [kind, *(field.kind for shape in classes for field in shape.fields)]
-    for inner in kinds:
-        members = list(filter(None, map(shape_of, options_of(inner))))
-        if len(members) > 1 and not all(map(tag_of, members)):
+    """Return whether a kind contains, at any depth, a union of classes that no tag field or function tells apart."""
+    kinds = [kind]
+    for outer in kinds:
+        choices = _choices_in(outer)
+        tags = [tag_of(shape) for choice in choices if (shape := shape_of(options_of(choice)[0]))]
+        if len(tags) > 1 and any(tag is None or tags.count(tag) > 1 for tag in tags):
             return True
-        kinds += [argument for argument in get_args(bare(inner)) if get_args(bare(argument)) and argument not in kinds]
+        for option in options_of(outer):
+            kinds += [inner for inner in _kinds_in(option) if inner not in kinds]
     return False
+
+
+def _choices_in(kind: Any) -> list[Any]:
+    """Return the members of a union. Those among which a function decides count as one."""
+    if get_origin(kind) is Annotated and _has_function(get_args(kind)[1:]):
+        return [kind]
+    if options_of(kind) == [kind]:
+        return [kind]
+    if type(kind).__name__ == "TypeAliasType":
+        return _choices_in(kind.__value__)
+    return [choice for member in get_args(bare(kind)) for choice in _choices_in(member)]
+
+
+def _has_function(notes: Sequence[Any]) -> bool:
+    return any(
+        type(part).__name__ == "Discriminator"
+        for note in notes
+        for part in (note, getattr(note, "discriminator", None))
+    )
+
+
+def _kinds_in(kind: Any) -> list[Any]:
+    """Return the annotations of the values directly inside a value."""
+    if shape_of(kind) is not None:
+        shape = bound_shape(kind)
+        return [inner for field in ([shape.root] if shape.root else shape.fields) for inner in _kinds_of(shape, field)]
+    if (content := content_of(kind)) is not None:
+        return [content]
+    return list(get_args(bare(kind)))
+
+
+def _kinds_of(shape: Shape, field: FieldShape) -> list[Any]:
+    """Return the annotation of a field, or each of its members if a function decides among them."""
+    if not field.is_stored:
+        return []
+    info = shape.of.model_fields[field.attribute] if shape.library == "pydantic" else None
+    return options_of(field.kind) if info and _has_function([info, *info.metadata]) else [field.kind]
 
 
 def is_guessed(model: Shape, field: FieldShape) -> bool:
     """Return whether pydantic may have to guess the class of an object in a field of a model."""
-    info = model.of.model_fields[field.attribute]
-    has_function = any(type(note).__name__ == "Discriminator" for note in (info.discriminator, *info.metadata))
-    return any(map(has_untagged_union, options_of(field.kind) if has_function else [field.kind]))
+    return any(map(has_untagged_union, _kinds_of(model, field)))
 
 
 def choose_member(members: Sequence[Shape], fitting: Sequence[Shape], names: Collection[str]) -> Shape:
     """Return the class for an object with these properties, among those that it fits. Raises AmbiguousObject."""
     if len({shape.of for shape in fitting}) == 1 or all(shape.library == "typed dict" for shape in fitting):
         return fitting[0]
-    counts = [_count_known(shape, names) for shape in fitting]
+    counts = [count_known(shape, names) for shape in fitting]
     closest = [shape for shape, count in zip(fitting, counts, strict=True) if count == max(counts)]
     titles = " and ".join(shape.of.__name__ for shape in fitting)
     message = f'an object without a mark fits {titles}. Set "@class" in the old objects with a migration.'
@@ -51,5 +88,5 @@ def choose_member(members: Sequence[Shape], fitting: Sequence[Shape], names: Col
     return fitting[0]
 
 
-def _count_known(shape: Shape, names: Collection[str]) -> int:
+def count_known(shape: Shape, names: Collection[str]) -> int:
     return sum(any(name in names for name in (field.name, *field.other_names)) for field in shape.fields)

@@ -1,131 +1,117 @@
-"""Writes the `@class` of the objects that a migration's function builds, and notices when one is lost.
+"""Writes the `@class` of the instances that a migration's function builds.
 
-**Invariant:** no nested object gets a mark from its position, since its data may come from anywhere. An instance is
-written by the codec of its class. If marks have vanished while unmarked mappings have appeared, that is reported.
-A mark of None says that an object is to have none.
+**Invariant:** an instance that no annotation describes carries its mark, and the codec of its class writes what is
+inside it. No nested dict gets a mark from its position. A mark of None says that an object is to have none.
+
+A document is described by its collection, so it needs a mark only if it replaces a marked one or is of a subclass.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping, ValuesView
-from typing import Any
+from collections.abc import Mapping, ValuesView
+from contextlib import suppress
+from operator import is_
+from typing import Any, Final
 
-from pynori.api.document import Document, encode, unwritable
+from pynori.api.document import METADATA, Document, as_stored, encode, unwritable
 from pynori.api.mapping.codec import dump_record, has_struct_tag
+from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.marks import CLASS
-from pynori.api.mapping.shapes import is_mapping, options_of
+from pynori.api.mapping.relatives import has_base
 from pynori.api.migrations.freezing import containers_in, find_shape
 from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.values import registered, to_json
 
-_SEQUENCES = (list, tuple, set, frozenset, deque, ValuesView)
+SEQUENCES: Final = (list, tuple, set, frozenset, deque, ValuesView)
+_SCALARS: Final = frozenset((str, int, float, bool, type(None)))
 
 
-def fields_with_mark(value: Any, replaced: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of a mapping, an instance or JSON, with the mark that it needs in place of a document."""
-    if _is_instance(value):
-        return dict(decode_with_texts(encode(_dump_instance(value, CLASS in replaced), None)))
-    fields = dict(value) if isinstance(value, Mapping) else decode_with_texts(encode(value, None))
-    return {CLASS: replaced[CLASS], **fields} if CLASS in replaced and CLASS not in fields else fields
-
-
-def has_unsettled_marks(document: Document, body: bytes) -> bool:
-    """Return whether a document, whose JSON is `body`, has an instance or a mark of None."""
-    is_flat = body.count(b"{") == 2  # the document and its metadata
-    return b'"@class":null' in body or (not is_flat and any(map(_is_instance, containers_in(document).values())))
-
-
-def _is_instance(value: object) -> bool:
+def is_instance(value: object) -> bool:
     return not isinstance(value, (dict, list, tuple)) and find_shape(value) is not None
 
 
-def _is_marked(value: object) -> bool:
-    return isinstance(value, Mapping) and value.get(CLASS) is not None
-
-
-def _dump_instance(value: object, needs_mark: bool) -> Any:
-    """Return the decoded JSON of an instance, which need not be an object."""
-    try:
-        dumped = decode_with_texts(to_json(dump_record(value)))
-    except (TypeError, ValueError, RecursionError) as error:
-        raise unwritable(error) from error
-    if needs_mark and isinstance(dumped, dict) and not (has_struct_tag(type(value)) or registered(type(value))):
-        return {CLASS: marks_of(type(value))[0], **dumped}
-    return dumped
-
-
-def _walk(value: Any, name: str) -> Iterator[tuple[str, Any]]:
-    """Yield a value and its parts outside of instances, each with the name of the nearest field."""
-    yield name, value
-    if isinstance(value, Mapping):
-        for key, part in value.items():
-            yield from _walk(part, key)
-    elif isinstance(value, _SEQUENCES):
-        for item in value:
-            yield from _walk(item, name)
-
-
-def _has_unmarked_member(instance: object) -> bool:
-    """Return whether a mapping without a mark stands for a member of a union in a field of an instance."""
+def mark_member(instance: object, is_needed: bool) -> dict[str, str]:
+    """Return the property that names the class of an instance, or {}. A subclass always needs it."""
+    kind = type(instance)
     shape = find_shape(instance)
-    assert shape is not None
-    for field in shape.fields:
-        value = shape.value_of(instance, field)
-        if field.is_stored and isinstance(value, Mapping) and CLASS not in value:
-            options = options_of(field.kind)
-            if len(options) > 1 and not any(map(is_mapping, options)):
-                return True
-    return False
+    if shape is None or shape.root is not None or has_struct_tag(kind) or registered(kind):
+        return {}
+    return {CLASS: marks_of(kind)[0]} if is_needed or has_base(kind) else {}
 
 
-class ClassMarks:
-    """The objects that a document had before the function was called. They matter only if it `had_marks`."""
+class MarkWriter:
+    """Turns the instances of one visit into dicts.
 
-    def __init__(self, document: Document, had_marks: bool = True) -> None:
-        self.document = document
-        self._originals = containers_in(document) if had_marks else {}  # This keeps each `id()` in use.
-        objects = {key: part for key, part in self._originals.items() if isinstance(part, dict)}
-        self._stored_nulls = {key for key, part in objects.items() if part.get(CLASS, "") is None}
-        self._vanished_count = 0  # of the marked objects that the document no longer has
+    `Collection.migrate` does not set `marks_all`, so that documents without marks keep the form of version 0.3.0.
+    """
 
-    def settle(self) -> list[str]:
-        """Mark new instances and remove marks of None. Return the fields whose objects may have lost their marks."""
-        kept = containers_in(self.document)
-        self._vanished_count = sum(key not in kept and _is_marked(part) for key, part in self._originals.items())
-        suspects = self._find_suspects() if self._vanished_count else []
-        fields = self._copy(self.document)
-        self.document.clear()
-        self.document.update(fields)
-        return suspects
+    def __init__(self, marks_all: bool) -> None:
+        self._marks_all = marks_all
+        self._stored_nulls: list[object] = []  # the objects that were stored with a mark of None, which they keep
 
-    def _find_suspects(self) -> list[str]:
-        """Return the fields with new unmarked mappings, unless new objects account for all vanished marks."""
-        marked_count = 0
-        names: dict[str, None] = {}
-        for name, part in _walk(self.document, ""):
-            if _is_instance(part) and _has_unmarked_member(part):
-                names[name] = None
-            elif _is_instance(part):  # Its class decides which marks it needs.
-                marked_count += sum(map(_is_instance, containers_in(part).values()))
-            elif isinstance(part, Mapping) and id(part) not in self._originals:
-                if CLASS in part:
-                    marked_count += 1
-                elif part:
-                    names[name] = None
-        return list(names) if marked_count < self._vanished_count else []
+    def note_marked(self, document: Document) -> None:
+        """Record that the visit has opened a document with marks."""
+        self._marks_all = True
+        parts = containers_in(document).values()
+        self._stored_nulls += [part for part in parts if isinstance(part, dict) and part.get(CLASS, "") is None]
 
-    def _copy(self, value: Any, has_marked_sibling: bool = False) -> Any:
-        """Return a value as it is to be stored. The function may use one object in several places."""
-        if isinstance(value, _SEQUENCES) and not registered(type(value)):
-            has_marked_item = any(map(_is_marked, value))
-            return [self._copy(item, has_marked_item) for item in value]
-        if _is_instance(value):
-            return self._copy(_dump_instance(value, has_marked_sibling or self._vanished_count > 0))
-        if not isinstance(value, Mapping):
-            return value
-        fields = dict(value)
-        if fields.get(CLASS, "") is None and id(value) not in self._stored_nulls:
-            del fields[CLASS]
-        return {key: self._copy(part) for key, part in fields.items()}
+    def fields_of(self, value: Any, replaced: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields of a mapping, an instance or JSON, with the mark that it needs in place of a document."""
+        if is_instance(value):
+            value = encode(self.prepare(value, replaced.get(CLASS) is not None), None)
+            return dict(decode_with_texts(value))
+        fields = dict(value) if isinstance(value, Mapping) else decode_with_texts(encode(value, None))
+        inherits = CLASS in replaced and CLASS not in fields and not _wraps(fields, replaced)
+        return {CLASS: replaced[CLASS], **fields} if inherits else fields
+
+    def prepare_mapping(self, value: Mapping[str, Any]) -> Any:
+        """As `prepare`, but a `Document` keeps its metadata and the digits of its numbers."""
+        fields = self.prepare(as_stored(value))
+        return {**fields, METADATA: value.metadata} if isinstance(value, Document) else fields
+
+    def prepare(self, value: Any, needs_mark: bool = False) -> Any:
+        """Return a value as it is to be stored, or itself if nothing changes. Raises InvalidArgument."""
+        try:
+            return self._dump(value, needs_mark) if is_instance(value) else self._convert(value)
+        except (TypeError, ValueError, RecursionError) as error:
+            raise unwritable(error) from error
+
+    def _convert(self, value: Any) -> Any:
+        if isinstance(value, (dict, Mapping)):
+            changes = {
+                key: converted
+                for key, part in value.items()
+                if type(part) not in _SCALARS and (converted := self._convert(part)) is not part
+            }
+            if value.get(CLASS, "") is None and value not in self._stored_nulls:
+                return {key: part for key, part in {**value, **changes}.items() if key != CLASS}
+            return {**value, **changes} if changes and not registered(type(value)) else value
+        if isinstance(value, SEQUENCES) and not registered(type(value)):
+            items = [item if type(item) in _SCALARS else self._convert(item) for item in value]
+            return value if all(map(is_, items, value)) else items
+        return self._dump(value, self._marks_all) if is_instance(value) else value
+
+    def _dump(self, instance: object, needs_mark: bool) -> Any:
+        """Return the decoded JSON of an instance, which need not be an object."""
+        dumped = self._convert(decode_with_texts(to_json(dump_record(instance))))
+        shape = find_shape(instance)
+        if shape is None or not isinstance(dumped, dict) or registered(shape.of):
+            return dumped
+        for field in shape.fields:
+            if field.is_custom or not isinstance(dumped.get(field.name), dict | list):
+                continue
+            with suppress(NameError):
+                part = shape.value_of(instance, field)
+                # An annotation such as Any does not describe the instances in its field.
+                if not any(shapes_within(field.kind)) and (converted := self._convert(part)) is not part:
+                    dumped[field.name] = converted
+        return mark_member(instance, needs_mark) | dumped
+
+
+def _wraps(fields: dict[str, Any], document: Mapping[str, Any]) -> bool:
+    """Return whether a whole document, with its mark, has moved into one of some new fields."""
+    if not fields.keys().isdisjoint(document):
+        return False
+    return any(isinstance(part, dict) and document.items() <= part.items() for part in containers_in(fields).values())

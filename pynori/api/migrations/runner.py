@@ -250,7 +250,7 @@ class Runner:
 
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
         workspace = attempt.workspace
-        workspace.allows_lost_classes = self._documents is not None
+        workspace.is_lenient = self._documents is not None
         workspace.prefetch(keys)
         entries = Entries(workspace, self._freezer)
         function = bind(self._migration.change, workspace, self._has_step, entries)

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import Document, body_of
+from pynori.api.mapping.marks import CLASS
+from pynori.api.migrations.class_marks import mark_member
 from pynori.api.migrations.puts import EXTENSIONS, FORMER_COLLECTIONS, Put
 from pynori.api.migrations.state import Entries, StepState, note_seen
 from pynori.api.migrations.workspace import Copy, Workspace
@@ -71,9 +73,13 @@ class MigrationStep:
         else:
             collection = copy.collection
         collection = _validate_collection(collection, id)
+        needs_mark = copy.document is not None and copy.document.get(CLASS) is not None
+        is_described = not needs_mark and folded(collection) == folded(model.collection or "")
+        mark = {} if is_described else mark_member(value, needs_mark)
+        writer = self._workspace.mark_writer
 
         def encode() -> bytes:
-            members = model.members(value)
+            members = {**mark, **model.members(writer.prepare_mapping(value) if model is DICTS else value)}
             model.note_id(None, members, copy.id)
             return body_of(members, collection)
 

@@ -20,9 +20,10 @@ import msgspec
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
 from pynori.api.mapping.shapes import shape_of
-from pynori.api.migrations.class_marks import ClassMarks, fields_with_mark, has_unsettled_marks
+from pynori.api.migrations.class_marks import MarkWriter, is_instance
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
+from pynori.api.migrations.lost_marks import StoredMarks
 from pynori.api.migrations.numbers import decode_with_texts, plain_floats
 from pynori.api.migrations.puts import EXTENSIONS, Puts
 from pynori.api.migrations.sources import Source
@@ -71,8 +72,9 @@ class Workspace:
         self._copies: dict[str, Copy] = {}
         self.puts = Puts(partial(_is_current, self._copies))
         self.is_visiting = False
-        self.allows_lost_classes = False  # `Collection.migrate` only warns of them.
-        self._class_marks: dict[int, ClassMarks] = {}  # by the `id()` of each document that had marks
+        self.is_lenient = False  # `Collection.migrate` writes fewer class marks, and only warns of lost ones.
+        self.mark_writer = MarkWriter(marks_all=True)
+        self._class_marks: dict[int, StoredMarks] = {}  # by the `id()` of each document that had marks
         self.freezer: Freezer | None = None  # A function with a step may try to change documents of its earlier calls.
         self.size_bytes = 0  # of the changes, and of the documents that were loaded singly
         self.changed_count = 0
@@ -122,23 +124,30 @@ class Workspace:
             return None
         self.puts.hand_out(copy.document, (other.document for other in self._copies.values()))
         if copy.handed_out is None:
-            copy.handed_out = _encode(copy.document, copy.collection)
+            copy.handed_out = self._encode_unsettled(copy.document, copy.collection)
         return copy.document
 
     def renew(self, copy: Copy) -> Document:
         """Return an empty document with the metadata of a working copy, whose present document stays as it is."""
         document = Document()
         if copy.document is not None and self.freezer is not None:
-            document.metadata = decode_with_texts(_encode(copy.document, copy.collection))[METADATA]
+            document.metadata = decode_with_texts(self._encode_unsettled(copy.document, copy.collection))[METADATA]
             self.freezer.freeze(copy.document)
         return document
+
+    def _encode_unsettled(self, document: Document, collection: str) -> bytes:
+        """Return the JSON of a document that may still have instances."""
+        settled = Document(self.mark_writer.prepare(document))
+        settled.metadata = document.metadata
+        return _encode(settled, collection)
 
     def _open(self, stored: Stored) -> Copy:
         copy = _open_copy(stored)
         if self.freezer is not None:
             make_freezable(copy.document)
         if copy.document is not None and copy.baseline is not None and copy.baseline.find(b'"@class"') >= 0:
-            self._class_marks[id(copy.document)] = ClassMarks(copy.document)
+            self._class_marks[id(copy.document)] = StoredMarks(copy.document)
+            self.mark_writer.note_marked(copy.document)
         return copy
 
     def visit(self, key: str, function: Callable[[Document], object], has_plain_floats: bool = False) -> None:
@@ -149,6 +158,7 @@ class Workspace:
         if self.has_marks and self.read(self._mark_of(key)) is not None:
             return
         self._class_marks.clear()
+        self.mark_writer = MarkWriter(marks_all=not self.is_lenient)
         copy = self._open(stored)
         document = copy.document
         assert document is not None
@@ -159,27 +169,34 @@ class Workspace:
                 is_replaced = self._call(function, copy)
         else:
             is_replaced = self._call(function, copy)
-        for class_marks in self._class_marks.values():
-            if _is_current(self._copies, class_marks.document):
-                self._restore_classes(class_marks)
+        for other in self._copies.values():
+            if other.document is not None:
+                self._settle_classes(other.document)
         if is_replaced:  # Its numbers may have passed through another library.
-            self._encode_copy(copy)  # Instances get their marks before they become dicts.
             _restore_numbers(document, stored)
         self._keep_copies(key)
 
-    def _restore_classes(self, class_marks: ClassMarks) -> None:
-        _encode(class_marks.document, "")  # This refuses a cycle.
-        former = Document(class_marks.document)
-        for name in class_marks.settle():
+    def _settle_classes(self, document: Document) -> None:
+        """Replace the instances in a document by their stored forms, and report lost marks."""
+        fields = self.mark_writer.prepare(document)  # This refuses a cycle.
+        if id(document) in self._class_marks:
+            self._report_losses(self._class_marks[id(document)])
+        if fields is document:
+            return
+        if self.freezer is not None:  # The function may have kept parts, of which the document gets copies.
+            self.freezer.freeze(Document(document))
+        document.clear()
+        document.update(fields)
+
+    def _report_losses(self, marks: StoredMarks) -> None:
+        for name in marks.find_losses():
             message = (
                 f"the migration has removed objects with a \"@class\", and built some in '{name}' without one. "
                 "Copy the mark, as in {**old, ...}, or set it to None in the new objects."
             )
-            if not self.allows_lost_classes:
+            if not self.is_lenient:
                 raise InvalidArgument(message)
             warn_caller(message)
-        if self.freezer is not None:  # The function may have kept parts, of which the document now has copies.
-            self.freezer.freeze(former)
 
     def _call(self, function: Callable[[Document], object], copy: Copy) -> bool:
         """Call the function for a working copy, and return whether its result has replaced the fields."""
@@ -196,30 +213,20 @@ class Workspace:
             self.puts.finish([returned, *(other.document for other in self._copies.values())], self.freezer)
         if returned is None or returned is document:
             return False
-        if copy.handed_out is not None and copy.handed_out != _encode(document, copy.collection):
+        if copy.handed_out is not None and copy.handed_out != self._encode_unsettled(document, copy.collection):
             raise InvalidArgument(
                 f"document '{copy.id}' was changed after step.get(), and the returned document would replace that. "
                 "Change it in place, and return None."
             )
         others = [other.document for other in self._copies.values()]
-        _adopt_result(document, returned, [*parts, *_list_parts(document), *others])
+        _adopt_result(document, returned, [*parts, *_list_parts(document), *others], self.mark_writer)
+        if id(document) in self._class_marks and is_instance(returned):
+            self._class_marks[id(document)].result = returned
         return True
-
-    def _encode_copy(self, copy: Copy) -> bytes | None:
-        """Return the JSON of a working copy, with its marks settled also if it had none before."""
-        if copy.document is None:
-            return None
-        body = _encode(copy.document, copy.collection)
-        if body == copy.baseline or id(copy.document) in self._class_marks:
-            return body
-        if not has_unsettled_marks(copy.document, body):
-            return body
-        self._restore_classes(ClassMarks(copy.document, had_marks=False))
-        return _encode(copy.document, copy.collection)
 
     def _keep_copies(self, visited_key: str) -> None:
         for key, copy in self._copies.items():
-            body = self._encode_copy(copy)
+            body = None if copy.document is None else _encode(copy.document, copy.collection)
             if self.freezer is not None and copy.document is not None:
                 self.freezer.freeze(copy.document)
             if copy.is_created and key > visited_key and folded(copy.collection) == self._collection:
@@ -344,7 +351,7 @@ def _list_parts(document: Document) -> list[Any]:
     return parts
 
 
-def _adopt_result(document: Document, returned: Any, parts: list[Any]) -> None:
+def _adopt_result(document: Document, returned: Any, parts: list[Any], writer: MarkWriter) -> None:
     """Replace the fields of a document with those that the function has returned, unless that looks accidental."""
     is_json = isinstance(returned, str | bytes) and returned.lstrip()[:1] in ("{", b"{")
     if not (isinstance(returned, Mapping) or is_json or shape_of(type(returned)) is not None):
@@ -354,7 +361,7 @@ def _adopt_result(document: Document, returned: Any, parts: list[Any]) -> None:
             "a migration's function must return None or the new document, got a part of it, another document or an "
             "empty dict. pop(), get() and setdefault() return such values; call them in a function that returns None."
         )
-    fields = fields_with_mark(returned, document)
+    fields = writer.fields_of(returned, document)
     document.clear()
     document.update(fields)
     if isinstance(returned, Document) and returned.metadata:
