@@ -436,3 +436,11 @@ def test_a_nested_field_may_be_named_any(memory: pynori.Database) -> None:
     P, ids = rules.fields, rules.put_many([{"match": {"any": 1}}, {"match": [1]}])
     assert rules.where(P.match.any == 1).all().ids == ids[:1]
     assert rules.where(P.match.any(lambda item: item == 1)).all().ids == ids[1:]
+
+
+def test_the_selected_id_of_a_dict_is_that_of_its_document_unless_it_has_one(memory):
+    rows = memory.collection("Rows")
+    for number, fields in enumerate([{}, {"id": 7}, {"id": None}]):
+        rows.put({"n": number, **fields}, id=number)
+    selected = rows.where().order_by(rows.fields.n).select(rows.fields.id)
+    assert [row["id"] for row in selected] == ["rows/0", 7, None]

@@ -18,6 +18,7 @@ from pynori.api.querying.needed_fields import require_fields
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import any_of
+from pynori.api.records import metadata_of
 from pynori.api.values import to_json
 from pynori.api.written_form import columns_test, written_form_test
 
@@ -63,6 +64,15 @@ def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msg
     shown = decode_exactly(text)
     values = {path.title: path.stored_value_in(shown, record) for path in paths}
     return msgspec.Raw(to_json(values | {METADATA: shown[METADATA] | {"@projection": True}}))
+
+
+def with_ids(texts: Sequence[msgspec.Raw], rows: Sequence[Row[Any]]) -> list[msgspec.Raw]:
+    """Give the projections of dicts the id of their document, unless that has a key "id" of its own."""
+    ids = {row.stored.id for row in rows if "id" not in members_of(row.text)}
+    return [
+        msgspec.Raw(to_json(members_of(text) | {"id": id})) if (id := metadata_of(bytes(text)).id) in ids else text
+        for text in texts
+    ]
 
 
 def _scalars_as_stored(row: Row[Any], record: Any, paths: Sequence[FieldPath]) -> msgspec.Raw | None:

@@ -52,7 +52,7 @@ from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
-from pynori.api.querying.projection import are_read_as_stored, project, projection_test
+from pynori.api.querying.projection import are_read_as_stored, project, projection_test, with_ids
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.summaries import Summary
@@ -367,6 +367,8 @@ class Selection(Generic[T]):
                 answer = Answer(texts, {}, len(rows), matching.answer.index_name, matching.answer.is_stale)
             else:
                 answer = _projected(matching, rows, select)
+                if any(path.is_id for path in paths):
+                    answer.results[:] = with_ids(answer.results, rows)
             return rows, answer, self._total(matching, len(answer.results))
 
         rows, answer, total = matching.at_one_moment(read)
@@ -388,8 +390,11 @@ class Selection(Generic[T]):
         query = self._query
         take = EVERYTHING if query.limit is None else query.limit
         model = self._documents.model
-        if not model.shapes:
-            return self._ask_for_page(matching, select, take)
+        if not model.shapes:  # Only the document can tell a missing "id" from one that is null.
+            answer = self._ask_for_page(matching, select, take)
+            if answer is None or not any(path.is_id for path in paths):
+                return answer
+            return None if any(b'"id":null' in bytes(text) for text in answer.results) else answer
         is_as_read = None if matching.skips_invalid else projection_test(model, paths)
         is_long = take > limits.BY_QUERY_BATCH  # Testing all candidates then costs less than testing the page here.
         if is_long and are_read_as_stored(matching, paths):
