@@ -43,6 +43,7 @@ from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
+from pynori.api.mapping.marks import marks_in_root
 from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.reading_back import Reading, read_back, shown_text, with_omitted_defaults
@@ -433,7 +434,7 @@ class ClassModel(Model[T]):
         return relatives.relatives_of(self.shapes)
 
     def own_names(self) -> set[str]:
-        return {mark for shape in self._family() for mark in marks_of(shape.of)}
+        return {mark for shape in self._family() for mark in marks_of(shape.of)}.union(marks_in_root(self.shapes))
 
     def library_tags(self) -> list[tuple[str, Any]]:
         are_structs = all(shape.library == "msgspec" and shape.of.__struct_config__.tag_field for shape in self.shapes)

@@ -244,3 +244,12 @@ def test_a_guess_of_pydantic_raises_where_warnings_are_errors(memory):
     memory.put("rows/1", {"entry": {"n": 1}})
     with pytest.raises(RuntimeWarning, match="fits A and B"):
         memory.collection(model("Row", [("entry", first | second)])).get(1)
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(("kind", "value"), [(bytes, b"abcd"), (bytes, b"x"), (pydantic.HttpUrl, "http://a.example/")])
+def test_a_root_model_keeps_the_values_that_only_pydantic_writes(memory, kind, value):
+    row_class = model("Row", [("pair", pydantic.RootModel[tuple[Cat | Kennel, kind]])])
+    row = row_class(pair=(Kennel({}), value))
+    rows = memory.collection(row_class)
+    assert rows[rows.put(row)] == row

@@ -38,9 +38,9 @@ from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_l
 from pynori.api.mapping.contents import bound_shape, content_of, is_named_tuple, shapes_within
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
-from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.marks import CLASS as CLASS
-from pynori.api.mapping.marks import mark_to_store, shape_marked, sole_shape_marked
+from pynori.api.mapping.marks import mark_to_store, marks_in_root, shape_marked, sole_shape_marked
 from pynori.api.mapping.microseconds import keep_seconds
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
@@ -214,6 +214,38 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         if all(part is item for part, item in zip(dumped, items, strict=True)):
             return value
         return dict(zip(value, dumped, strict=True)) if isinstance(value, Mapping) else dumped
+
+    return dump
+
+
+def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
+    """Return the dumper for a field of a class.
+
+    A root model, a named tuple or a generic class in a pydantic model may hold values that only pydantic can write or
+    read, such as a URL. pydantic then writes the field, without marks.
+    """
+    if shape.library != "pydantic":
+        return dumper_of(field.kind)
+    dumper = dumper_of(field.kind, shape)
+    if dumper is None:
+        return None
+    kinds = list(types_within(field.kind))
+    if not (shape.root or any(is_named_tuple(kind) or (shape_of(kind) and get_args(kind)) for kind in kinds)):
+        return dumper
+    has_bytes = bytes in kinds or any(bytes in types_within(content_of(kind)) for kind in kinds)
+    loader = cache(lambda: loader_of(field.kind))
+
+    def dump(value: Any) -> Any:
+        with suppress(*MISFITS):
+            dumped = dumper(value)
+            if dumped is value or _CLASS_SUFFIX not in (text := to_json(dumped)):
+                return dumped
+            loaded = loader()(text)
+            if not has_bytes or to_json(dumper(loaded)) == text:  # The libraries encode bytes differently.
+                return dumped
+        if any(inner.of.__subclasses__() for inner in shapes_within(field.kind)):  # No reader can notice this loss.
+            warn_caller(f"`{field.attribute}` is stored without marks, so a subclass in it is read as its base class")
+        return value
 
     return dump
 
@@ -453,17 +485,11 @@ def _load_record(declared: list[Shape], codec_of: Callable[[Shape], RecordCodec]
         return codec_of(shape).load_root(text)
     members = _members(text)
     if CLASS in members and CLASS not in shape.by_name:
-        mark = decode(members.pop(CLASS))
-        if shape.root is not None and len(declared) == 1 and _is_mark_in(shape.root.kind, mark):
+        mark: Any = decode(members.pop(CLASS))
+        if mark in marks_in_root(declared):
             return codec_of(shape).load_root(text)
         shape = shape_marked(declared, mark, members)
     return codec_of(shape).load(members) if shape.root is None else codec_of(shape).load_root(to_json(members))
-
-
-def _is_mark_in(kind: Any, mark: Any) -> bool:
-    """Return whether a mark belongs to the value of a root model, rather than to the model."""
-    family = (shape for base in shapes_within(kind) for shape in base.family() if shape.root is None)
-    return mark == "bytes" or any(mark in marks_of(shape.of) for shape in family)
 
 
 # ---------------------------------------------------------------- classes
@@ -480,7 +506,7 @@ class RecordCodec:
         fields = {field.name: field for field in ([shape.root] if shape.root else shape.fields)}
         codec_fields = [field for field in fields.values() if field.is_stored and not field.is_custom]
         self._dumpers = [
-            (field, dumper) for field in codec_fields if (dumper := dumper_of(field.kind, parent)) is not None
+            (field, dumper) for field in codec_fields if (dumper := _field_dumper(shape, field)) is not None
         ]
         self._loose_arrays = list(filter(_is_loose_array, codec_fields))
         # The names of the fields of a pydantic model that pydantic's own parser cannot read.
@@ -676,7 +702,7 @@ def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:
     """Return the JSON of a value for one field. Raises one of MISFITS."""
     if shape.library == "pydantic" and type(value) is not str and shapes.stands_for(type(value)) is str:
         value = str(value)
-    dumper = None if field.is_custom else dumper_of(field.kind, shape if shape.library == "pydantic" else None)
+    dumper = None if field.is_custom else _field_dumper(shape, field)
     return to_json(dumper(value) if dumper else value)
 
 

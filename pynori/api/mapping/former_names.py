@@ -16,7 +16,7 @@ import msgspec
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import content_of, shapes_within
-from pynori.api.mapping.marks import CLASS, shape_marked
+from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
@@ -123,7 +123,11 @@ class CurrentForm:
         options = shapes.options_of(kind)
         records = list(filter(None, map(shape_of, options)))
         members = members_of(text) if records and is_object(text) else {}
-        if CLASS in members and CLASS not in records[0].by_name:
+        if (
+            CLASS in members
+            and CLASS not in records[0].by_name
+            and str(decode(members[CLASS])) not in marks_in_root(records)
+        ):
             with suppress(ValueError):
                 return shape_marked(records, decode(members[CLASS]), members).of
         if len(options) == 1:

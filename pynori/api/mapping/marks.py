@@ -15,6 +15,7 @@ from collections.abc import Collection, Sequence
 from functools import lru_cache
 from typing import Any
 
+from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.relatives import has_class_named, is_view_of, relatives_of
 from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
@@ -54,6 +55,14 @@ def mark_to_store(declared: Sequence[Shape], shape: Shape) -> str:
     if reader.of is not shape.of and not is_redefined:
         raise _ambiguity(mark, [shape, reader])
     return mark
+
+
+def marks_in_root(declared: Sequence[Shape]) -> list[str]:
+    """Return the marks that belong to the value of a sole root model, rather than to the model."""
+    if len(declared) > 1 or (root := declared[0].root) is None:
+        return []
+    family = (shape for base in shapes_within(root.kind) for shape in base.family() if shape.root is None)
+    return ["bytes", *(mark for shape in family for mark in marks_of(shape.of))]
 
 
 def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:

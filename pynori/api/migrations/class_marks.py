@@ -22,10 +22,10 @@ from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.relatives import has_base
 from pynori.api.migrations.freezing import containers_in, find_shape
 from pynori.api.migrations.numbers import decode_with_texts
-from pynori.api.values import registered, to_json
+from pynori.api.values import StoredFloat, registered, to_json
 
 SEQUENCES: Final = (list, tuple, set, frozenset, deque, ValuesView)
-_SCALARS: Final = frozenset((str, int, float, bool, type(None)))
+_SCALARS: Final = frozenset((str, int, float, StoredFloat, bool, type(None)))
 
 
 def is_instance(value: object) -> bool:
@@ -79,6 +79,8 @@ class MarkWriter:
             raise unwritable(error) from error
 
     def _convert(self, value: Any) -> Any:
+        if isinstance(value, list) and _SCALARS.issuperset(map(type, value)):
+            return value
         if isinstance(value, (dict, Mapping)):
             changes = {
                 key: converted
