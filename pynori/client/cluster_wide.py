@@ -113,6 +113,7 @@ class _Batch:
             self._body,
             document_id=self._document_id,
             is_commit=True,
+            may_span_shards=True,  # Only the server chooses the shard that keeps the receipt.
         )
 
     def send_once(self, unique: str) -> tuple[Reply, Node]:
