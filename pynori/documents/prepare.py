@@ -52,6 +52,7 @@ from pynori.errors import (
     OperationFailed,
     Overloaded,
     PynoriError,
+    ShardMoved,
     ShardUnavailable,
     WrongShard,
     from_engine,
@@ -73,7 +74,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
 
 RETRY_TURN_MS: Final = 1_000  # How long the retries of one request may hold up the other patches.
-NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailable, DocumentLocked)
+NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardMoved, ShardUnavailable, DocumentLocked)
 
 
 class _OutdatedRead(ConcurrencyError):

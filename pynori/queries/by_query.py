@@ -180,6 +180,11 @@ def work_for(database: Database, request: QueryRequest, threads: QueryThreads | 
     return deletion(database, collection)
 
 
+def may_have_written(work: Work) -> bool:
+    """Return whether a Work may have committed a transaction before the one that was refused."""
+    return not isinstance(work, _Patching) or work.processed > 0
+
+
 def deletion(database: Database, collection: str | None = None) -> Work:
     """Return the Work that deletes a batch of documents from a collection, or for None from any."""
 

@@ -2,7 +2,7 @@
 
 One instance runs the operation (`_Run`), and need not hold any of the documents. It reads the matching ids from the
 snapshots of one query. It sends each batch of ids to the shards that hold them at that time, which do the writes
-(`_Batches`). A shard that reports that it has moved has not started on its ids. They go to its successors, so no
+(`_Batches`). A shard that reports that it has moved has written none of its ids. They go to its successors, so no
 document is patched twice or missed.
 
 A patch with `order by` sends each whole batch to one shard, which runs the script on the documents in that order.
@@ -258,7 +258,10 @@ class _Batches:
         opened.shard.request_count += 1
         try:
             entries = await job.step(partial(work, ids))
-        except Unavailable as error:  # some may be written, so the ids must not go to another instance
+        except Unavailable as error:
+            if isinstance(error, ShardMoved) and not by_query.may_have_written(work):
+                raise
+            # Some may be written, so the ids must not go to another instance.
             raise OperationFailed(error.message) from error
         finally:
             opened.shard.request_count -= 1
