@@ -25,7 +25,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
-from pynori.errors import Conflict, LimitExceeded, with_our_errors
+from pynori.errors import Conflict, LimitExceeded, ShardUnavailable, with_our_errors
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
 
@@ -91,12 +91,14 @@ class Sweeper:
         self._rule = rule
         lag_max = limits.TIME_RULE_POSITION_ETAGS
         self._follower = StoredFollower(database, rule.notes_id, lag_max=lag_max, sees_deletions=False)
+        self._first_name = b""  # The present sweep has passed over the notes before it, whose documents are locked.
 
     async def sweep(self, now: datetime, documents_max: int) -> int:
         """Apply the rule to documents that are due, the oldest first; returns their number. Raises: PynoriError."""
         async for notes in self._follower.backlog(self._new_notes):
             await self._follower.acknowledge(notes)
         done, step = 0, limits.TIME_RULE_DOCUMENTS_STEP
+        self._first_name = b""
         while done < documents_max:
             batch, documents = self._due_batch(wire_ticks(now), min(step, documents_max - done))
             if not len(batch):
@@ -112,12 +114,23 @@ class Sweeper:
                 if step == 1:
                     await self._leave_unchanged(documents[0].id, error, now)
                 step = max(1, step // 2)
+            except ShardUnavailable:  # A batch over several shards that cannot end has locked one of them.
+                if step == 1:
+                    self._pass_first_note()
+                step = max(1, step // 2)
             else:
                 done += len(documents)
                 if self._applied is not None:
                     await self._applied(documents)
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
+
+    @with_our_errors
+    def _pass_first_note(self) -> None:
+        """Leave the first due note to the next sweep."""
+        with closing(self._database.snapshot()) as snapshot:
+            for note in snapshot.extensions(Kind.NOTE, self._rule.notes_id, first=self._first_name, count=1):
+                self._first_name = note.name + b"\0"
 
     async def _leave_unchanged(self, id: str, error: LimitExceeded, now: datetime) -> None:
         """Drop the first due note, so that its document does not hold up the others."""
@@ -168,7 +181,8 @@ class Sweeper:
         batch, changed = Batch(), dict[bytes, StoredDocument]()
         last = (now_ticks + 1).to_bytes(TICKS_SIZE_BYTES, "big")
         with closing(self._database.snapshot()) as snapshot:
-            for note in snapshot.extensions(Kind.NOTE, self._rule.notes_id, last=last, count=count):
+            notes = snapshot.extensions(Kind.NOTE, self._rule.notes_id, first=self._first_name, last=last, count=count)
+            for note in notes:
                 id, key = note.body.decode(), note.name[TICKS_SIZE_BYTES:]
                 ticks = None if notes_only or key in changed else due_ticks(snapshot, id, self._rule)
                 if ticks is not None and ticks <= now_ticks:
