@@ -18,7 +18,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.consensus.store import Changed
-from pynori.cluster.model import strong
+from pynori.cluster.model import sharding, strong
 from pynori.cluster.state import ClusterState
 from pynori.errors import DiskFull, InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
 from pynori.runtime.reporting import log
@@ -78,6 +78,8 @@ class StrongRecovery(Service):
                 raise InvalidArgument(f"database '{opened.name}' is not strong, so it needs no majority")
             sequence = opened.strong.sequence
             loss = await self._check_survivor(opened, opened.strong, force)
+            if sharding.is_shard(opened.record):
+                loss += ". A batch among them stays in the other shards, and is then incomplete"
             await _check_space(opened)
         if is_dry_run:
             return loss
