@@ -266,19 +266,35 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
 
 
 @with_our_errors
-def cluster_wide_since(snapshot: DocumentSnapshot, etag: int) -> bytes:
-    """Return the receipts of cluster-wide batches that were stored at an etag or later, as `outgoing` does."""
+def for_successors(snapshot: DocumentSnapshot, etag: int, room_bytes: int) -> bytes:
+    """Return receipts that were stored at an etag or later, in the form of `outgoing`.
+
+    These are all those of cluster-wide batches, and the newest others that fit into `room_bytes`.
+    """
+    entries = [_ENTRY.pack(_EVICTED_ELSEWHERE, len(VOID)) + VOID] if may_have_evicted(snapshot) else []
+    for name in reversed(list(_names_since(snapshot, etag))):
+        is_required = name.startswith(CLUSTER_WIDE)
+        if not is_required and room_bytes <= 0:
+            continue
+        if (receipt := find(snapshot, name)) is None:
+            continue
+        entry = _ENTRY.pack(name, len(receipt)) + receipt
+        if not is_required:
+            room_bytes -= len(entry)
+        if is_required or room_bytes >= 0:
+            entries.append(entry)
+    return b"".join(entries)
+
+
+def _names_since(snapshot: DocumentSnapshot, etag: int) -> Iterator[bytes]:
+    """Yield the names of the receipts that were stored at an etag or later, the oldest first."""
     start = _BY_ETAG + etag.to_bytes(8, "big")
     name_offset = len(start)
-    pieces = [_ENTRY.pack(_EVICTED_ELSEWHERE, len(VOID)), VOID] if may_have_evicted(snapshot) else []
     while keys := [
         key for key, _ in backup_records(snapshot, False, start, GIL_STEP_ITEMS) if key.startswith(_BY_ETAG)
     ]:
-        for name in (key[name_offset:] for key in keys):
-            if name.startswith(CLUSTER_WIDE) and (receipt := find(snapshot, name)):
-                pieces += (_ENTRY.pack(name, len(receipt)), receipt)
+        yield from (key[name_offset:] for key in keys)
         start = keys[-1] + b"\0"
-    return b"".join(pieces)
 
 
 def add_arrived(batch: Batch, receipts: bytes) -> None:

@@ -6,19 +6,22 @@ conditions of a write thus need no second implementation outside the writer.
 
 from __future__ import annotations
 
-from pynori_core.writer import refusal_name
+from pynori_core.writer import copy_batch, refusal_name
 
 from pynori.documents.database import Batch, Database
 from pynori.documents.kinds import Kind
 from pynori.errors import InvalidArgument
 
 
-async def try_batch(database: Database, batch: Batch) -> bool:
+async def try_batch(database: Database, batch: Batch, released_lock: bytes = b"") -> bool:
     """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused.
 
     Return whether it would give a document a new unique value, or keep one that may expire meanwhile.
+    `released_lock` names the lock that the batch itself has in a strong shard.
     """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
+    if released_lock:
+        batch = copy_batch(batch, released_lock)
     last_position = len(batch) - 1
     try:
         await database.submit_here(batch)

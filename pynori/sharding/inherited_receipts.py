@@ -1,7 +1,8 @@
-"""Passes the receipts of cluster-wide batches from a strong group to the shards that replace it.
+"""Passes receipts from a group to the shards that replace it.
 
-A repetition of such a batch goes to whichever shard then has its first document. Without the receipt, it would be
-applied again. Other request ids name their group, and so are refused by its successors.
+A repetition of a cluster-wide batch goes to whichever shard then has its first document. Without the receipt, it would
+be applied again, so all of those are passed on. Other request ids name their group, and are refused by its successors.
+A strong group passes on its newest other receipts too, so that a client which has just lost a response still gets it.
 """
 
 from __future__ import annotations
@@ -15,18 +16,37 @@ from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.sharding.shards import Instance, Shards
 
-CALL = "cluster-wide receipts"
+CALL = "receipts"
+FIND_CALL = "find receipt"
+_OTHERS_SIZE_BYTES = 512 * 1024  # in one call. They must not push those of cluster-wide batches out of a merged shard.
 
 
-async def serve(database: Database, known_etags: dict[str, int]) -> tuple[str, int, bytes]:
+async def serve(database: Database, known_etags: dict[str, int], is_strong: bool) -> tuple[str, int, bytes]:
     """Return this instance's id, its last etag, and the receipts that the caller may lack."""
+    room_bytes = _OTHERS_SIZE_BYTES if is_strong else 0
 
     def read() -> tuple[str, int, bytes]:
         with closing(database.snapshot()) as snapshot:
             _, _, last_etag = snapshot.counts()
-            return database.id, last_etag, receipts.cluster_wide_since(snapshot, known_etags.get(database.id, 0))
+            return (
+                database.id,
+                last_etag,
+                receipts.for_successors(snapshot, known_etags.get(database.id, 0), room_bytes),
+            )
 
     return await asyncio.to_thread(read)
+
+
+def find_here(database: Database, name: bytes) -> bytes | None:
+    with closing(database.snapshot()) as snapshot:
+        return receipts.find(snapshot, name)
+
+
+async def find_anywhere(shards: Shards, name: bytes) -> bytes | None:
+    """Return a receipt of a replaced group, if one of the available shards has inherited it."""
+    calls = (shards.call(shard, FIND_CALL, name) for shard in shards.map.shards)
+    outcomes = await asyncio.gather(*calls, return_exceptions=True)
+    return next((outcome for outcome in outcomes if isinstance(outcome, bytes)), None)
 
 
 class InheritedReceipts:

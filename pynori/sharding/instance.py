@@ -350,7 +350,10 @@ class ShardInstance(ABC):
                 await self._receipts.adopt(Instance(*source))
 
     def serve_receipts(self, known_etags: dict[str, int]) -> Awaitable[tuple[str, int, bytes]]:
-        return inherited_receipts.serve(self._database, known_etags)
+        return inherited_receipts.serve(self._database, known_etags, self.is_strong)
+
+    def serve_find_receipt(self, name: bytes) -> bytes | None:
+        return inherited_receipts.find_here(self._database, name)
 
     def serve_copy_pause(self) -> str | None:
         return self._copy_guard.pause

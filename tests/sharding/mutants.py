@@ -91,8 +91,8 @@ MUTANTS = {
     ),
     "a decision does not need its lock": strong(
         "participant",
-        "_release_with(id, own)",
-        "copy_batch(own)",
+        "copy_batch(part, released_lock=id)",
+        "copy_batch(part)",
         "test_a_frozen_coordinator_cannot_commit_what_the_others_have_aborted",
     ),
     "a settled transaction may begin": strong(

@@ -9,11 +9,15 @@ from unittest import mock
 
 import pytest
 from pynori_core.documents import Batch
+from pynori_core.writer import encode_lock
 
+from pynori import limits
 from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.http.handlers.checked_batches import _CheckedBatch
+from pynori.server.strong.recovery import StrongRecovery
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
@@ -207,8 +211,7 @@ def test_a_script_runs_again_if_a_counter_that_it_has_read_on_another_shard_chan
 @pytest.mark.parametrize("script", [None, "this.Balance = [5].map(amount => amount + this.Balance)[0]"])
 def test_another_member_repeats_the_results_of_all_shards(cluster, accounts, script):
     db, payer, payee = accounts
-    issuer = cluster.nodes[B].find(f"{NAME}$0").strong.issuer
-    request_id = receipts.ticket("B", issuer, receipts.SHARED_NUMBER_MIN + 1) + "0" * 32
+    request_id = request_id_of_first_shard(cluster)
     change = {"Type": "PATCH", "Id": payee, "Patch": {"Script": script}} if script else put(payee, {"Balance": 5})
     body = {"Commands": [change, put(payer, {"Balance": 95})]}
     first = db.ask("POST", "/bulk_docs", body, requestId=request_id)
@@ -216,6 +219,108 @@ def test_another_member_repeats_the_results_of_all_shards(cluster, accounts, scr
     cluster.wait(FAILOVER_S)
     assert db.ask("POST", "/bulk_docs", body, requestId=request_id)["Results"] == first["Results"]
     assert balances(db, payer, payee) == [95, 5]
+
+
+def request_id_of_first_shard(cluster):
+    issuer = cluster.nodes[B].find(f"{NAME}$0").strong.issuer
+    return receipts.ticket("B", issuer, receipts.SHARED_NUMBER_MIN + 1) + "0" * 32
+
+
+def wait_for_successors(cluster, numbers):
+    advance_until(cluster, lambda: [group.number for group in cluster.leader.state.sharded.get(NAME).groups] == numbers)
+
+
+def test_successors_repeat_the_results_of_all_shards(cluster):
+    db, ids = create(cluster, "BCA", "CAB", "ABC", settings=STRONG)
+    body = {"Commands": [put(id, {}) for id in ids]}
+    request_id = request_id_of_first_shard(cluster)
+
+    def send_both():
+        cluster_wide = db.ask("POST", "/bulk_docs", body | {"TransactionMode": "ClusterWide"}, **{"raft-request-id": 1})
+        return cluster_wide["Results"], db.ask("POST", "/bulk_docs", body, requestId=request_id)["Results"]
+
+    first = send_both()
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2)
+    wait_for_successors(cluster, [3, 4])
+    assert send_both() == first
+    db.ask("POST", "/admin/databases/consistency", name=NAME, mode="eventual")
+    wait_for_successors(cluster, [5, 6])
+    assert db.ask("POST", "/bulk_docs/outcome", requestId=request_id) == {"Outcome": "Stored"}
+    assert send_both() == first
+
+
+def test_a_part_may_have_as_many_commands_as_in_other_shards(cluster, accounts):
+    _, payer, payee = accounts
+
+    async def write(many, one):
+        batch = Batch()
+        for _ in range(limits.BATCH_COMMANDS_MAX - 1):
+            batch.check(f"missing${many}", "")
+        batch.put(one, b'{"@metadata": {"@collection": "Things"}}')
+        return await cluster.nodes[A].find(f"{NAME}$0").database.submit(batch)
+
+    assert len(cluster.run(write(payer, payee))) == len(cluster.run(write(payee, payer))) == limits.BATCH_COMMANDS_MAX
+    advance_until(cluster, lambda: not leftovers(cluster))
+
+
+def test_a_cut_lasts_as_long_as_its_holder(cluster, accounts):
+    db, payer, payee = accounts
+    shard = cluster.nodes[C].find(f"{NAME}$1").shard.instance
+
+    async def hold():
+        await shard.notes.write(notes.LOCKS, notes.cut_name("GONE", b"1"), encode_lock(is_closure=True))
+        async with shard.pause_batches() as pause:
+            await pause.finish_parts()
+            await asyncio.Event().wait()
+
+    cluster.nodes[C].run("cut", hold())
+    cluster.wait(4)
+    assert list(map(notes.holder_of_cut, leftovers(cluster))) == ["C"]
+    cluster.nodes[C].crash(lost_power=False)
+    began = cluster.time.now
+    db.store({payer: {}, payee: {}})
+    assert cluster.time.now - began < 4
+
+
+def test_the_recovery_of_a_shard_warns_of_incomplete_batches(accounts):
+    db, _, _ = accounts
+    with mock.patch.object(StrongRecovery, "_check_survivor", return_value="some writes"):
+        preview = db.ask("POST", "/admin/databases/recover", name=f"{NAME}$0", node="A", **{"dry-run": "true"})
+    assert "incomplete" in preview["Losses"][0]
+
+
+def test_expiration_passes_a_lock_that_stays(cluster, accounts):
+    db, _, payee = accounts
+    later = f"later${payee}"
+    for id, date in ((payee, "2001-01-01T00:00:00.0000000Z"), (later, "2002-01-01T00:00:00.0000000Z")):
+        db.store({id: {"@metadata": {"@collection": "Things", "@expires": date}}})
+    with stopping_before(cluster, Participant, "decide"):
+        start_transfer(cluster, *accounts)
+    db.ask("POST", "/admin/expiration/config", {"DeleteFrequencyInSec": 1})
+    cluster.wait(limits.SHARD_LOCK_WAIT_MS_MAX / 1_000 + 5)
+    assert db.load(later) is None
+
+
+def test_patches_outlast_a_switch_beside_one_with_a_request_id(cluster, accounts):
+    db, payer, _ = accounts
+    database = cluster.nodes[B].find(f"{NAME}$0").database
+    script = PatchScript("this.Balance += 1")
+    query = f"from Things where id() = '{payer}' update {{ this.Balance += counter(this, 'visits') || 10 }}"
+
+    async def patch():
+        receipt = receipts.Receipt(receipts.RequestId.parse(request_id_of_first_shard(cluster)).name, 0)
+        requests = ([PatchCommand(payer, script)], [PatchCommand(payer, script), receipt])
+        return await asyncio.gather(*map(database.prepare, requests), return_exceptions=True)
+
+    with stopping_before(cluster, Preparer, "_write_group") as released:
+        patching = cluster.nodes[B].run("patch", patch())
+    db.ask("PATCH", "/queries", {"Query": {"Query": query}})
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=0)
+    advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
+    released.append(True)
+    wait_for_successors(cluster, [1, 2, 3])
+    assert list(map(type, patching.result())) == [list, ShardMoved]
+    assert balances(db, payer) == [111]
 
 
 @pytest.mark.parametrize("otherwise", ["{}", "throw 'unpaid'"])

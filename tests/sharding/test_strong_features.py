@@ -1,11 +1,20 @@
 """Conversions, backups, kept folders and other features of databases whose shards are strong groups."""
 
+import http.client
 import itertools
+import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
+from pynori_core.documents import id_bucket
 
+import pynori
+from pynori.client import cluster_wide
+from pynori.client.writes import check_commands
+from pynori.cluster.model.sharding import BUCKET_COUNT
+from pynori.documents.wire import TICKET_FIELD
 from tests.sharding.databases import Refused, put
 from tests.sharding.test_backups import back_up, exported, restored
 from tests.sharding.test_folders import delete
@@ -170,3 +179,45 @@ def test_a_repeated_cluster_wide_batch_is_applied_once_also_after_a_resharding(c
         for reply in map(send, cluster.nodes * 3):
             assert reply.status == 201 or "the write is stored" in reply.json["Message"]
         assert db.ask("GET", "/stats")["CountOfDocuments"] == 1
+
+
+def test_a_cluster_wide_batch_is_settled_by_the_shard_that_has_committed_it(cluster, db):
+    """After so many checks, the server does not see the id by which the client chooses a node."""
+    id = db.id_in(1 if id_bucket("") < BUCKET_COUNT // 2 else 0)
+    checks = {f"{'missing' * 60}/{number}": "" for number in range(200)}
+    body = {"Commands": [*check_commands(checks, None), put(id, {})], "TransactionMode": "ClusterWideChecked"}
+    query = {"raft-request-id": "many checks"}
+    with pynori.open(f"{db.url}/{db.name}") as client:
+        router = client.connected.backend.router
+        router.send(cluster_wide._Batch(router, db.name, json.dumps(body).encode(), id).call(query))
+    assert db.ask("POST", "/bulk_docs", body, settle="true", **query)["Results"][0]["@id"] == id
+
+
+def test_uploads_that_span_a_switch_are_stored_or_their_request_ids_are_void(db):
+    id = db.id_in(0)
+    ticket = db.send("POST", "/bulk_docs", {"Commands": [put(id, {})], "TransactionMode": "ClusterWide"}).headers[
+        TICKET_FIELD
+    ]
+    switched = threading.Event()
+
+    def upload(name, query):
+        def pieces():
+            commands = json.dumps({"Commands": [{"Type": "AttachmentPUT", "Id": id, "Name": name}]})
+            yield b"--b\r\n\r\n%b\r\n--b\r\n\r\n%b" % (commands.encode(), bytes(100_000))
+            switched.wait()
+            yield b"\r\n--b--\r\n"
+
+        with closing(http.client.HTTPConnection(db.url.removeprefix("http://"))) as connection:
+            fields = {"Content-Type": "multipart/mixed; boundary=b"}
+            connection.request("POST", f"/databases/{db.name}/bulk_docs{query}", pieces(), fields)
+            response = connection.getresponse()
+            return response.status, response.headers["Pynori-Error"]
+
+    with ThreadPoolExecutor(2) as threads:
+        responses = threads.map(upload, ["plain", "once"], ["", f"?requestId={ticket}{'0' * 32}"])
+        try:
+            db.reshard("split", shard=0)
+        finally:
+            switched.set()
+        assert list(responses) == [(201, None), (409, "request_id_expired")]
+    assert [attachment["Name"] for attachment in db.load(id)["@metadata"]["@attachments"]] == ["plain"]

@@ -27,6 +27,7 @@ from pynori.errors import (
     OperationFailed,
     PynoriError,
     RequestIdExpired,
+    ShardMoved,
     TimeoutExpired,
     UnknownOutcome,
 )
@@ -37,7 +38,7 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.sharding.instance import DatabaseShard
-from pynori.sharding.strong.instance import StrongShard
+from pynori.sharding.instance import ShardInstance
 from pynori.sharding.strong.kept_results import complete_receipt
 
 ENTRY_SIZE_BYTES = 1_000  # of a remembered response, beside its body
@@ -153,6 +154,9 @@ class _Once(msgspec.Struct):
             return await self._finish(recover(error))
         if not isinstance(error, PynoriError) or isinstance(error, TimeoutExpired | UnknownOutcome):
             raise error  # this very request is stored, or may be
+        if isinstance(error, ShardMoved) and self.request.stream is not None:
+            # Only the client can send this body again. Any other starts again, and its id is voided then.
+            await void_name(self.database, self.id.name)
         with closing(self.database.snapshot()) as snapshot:
             receipt = receipts.find(snapshot, self.id.name)
             if receipt == VOID or (receipt is None and receipts.has_expired(snapshot, self.id.name)):
@@ -209,7 +213,9 @@ def _count_size(shard: DatabaseShard, key: tuple[bytes, int], writing: asyncio.F
 async def with_all_results(database: Database, name: bytes, receipt: bytes) -> bytes:
     """Return a receipt with the results that other strong shards have kept."""
     shard = database.neighbours
-    return await complete_receipt(database, shard.shards, name, receipt) if isinstance(shard, StrongShard) else receipt
+    if not isinstance(shard, ShardInstance):
+        return receipt
+    return await complete_receipt(database, shard.shards, name, receipt)
 
 
 async def void(database: Database, id: RequestId) -> None:

@@ -187,6 +187,7 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("departures", ShardInstance.serve_departures, Needs.OPEN),
     (inherited_receipts.CALL, ShardInstance.serve_receipts, Needs.OPEN),
+    (inherited_receipts.FIND_CALL, ShardInstance.serve_find_receipt, Needs.OPEN),
     ("adopt departures", ShardInstance.serve_adopt_departures, Needs.OPEN),
     ("fetch", lambda instance, *arguments: instance.serve_fetch(*arguments), Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),

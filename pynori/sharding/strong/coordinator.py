@@ -65,11 +65,11 @@ class Coordinator:
         start: Callable[[Coroutine[Any, Any, None]], object],
     ) -> None:
         """`start` runs a coroutine in the background."""
-        self.running: set[bytes] = set()
+        self.running: set[bytes] = set()  # the names of the locks that this member still uses, also for cuts
         self.delivered: list[bytes] = []  # the transactions whose decisions nobody needs any more
         self._database = database
         self._home_number = home.number
-        self._own = Instance.of(home, shards.network.node_tag)
+        self.own = Instance.of(home, shards.network.node_tag)
         self._shards = shards
         self._rand = rand
         self._start = start
@@ -127,7 +127,7 @@ class Coordinator:
 
     async def _lock(self, attempt: _Attempt, number: int) -> None:
         """Lock one shard's part. A lock that may or may not be taken ends the attempt, and is never asked for again."""
-        intent = Intent(FORMAT_VERSION, self._own, attempt.parts.get(number))
+        intent = Intent(FORMAT_VERSION, self.own, attempt.parts.get(number))
         try:
             if intent.part is None:
                 await self._home.begin(attempt.id, intent, attempt.own, attempt.generation, attempt.deadline)

@@ -28,7 +28,7 @@ from pynori.sharding.parts import Split
 from pynori.sharding.shards import Shards
 from pynori.sharding.strong.coordinator import Coordinator
 from pynori.sharding.strong.fences import FENCE_BODY, fence_name
-from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Commit, Intent
+from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Commit, Intent, cut_name
 from pynori.sharding.strong.participant import Participant
 from pynori.sharding.strong.resolver import Resolver
 from pynori.sharding.surveys import Confirm, PendingBatch
@@ -80,7 +80,7 @@ class StrongShard(ShardInstance):
 
     @asynccontextmanager
     async def pause_batches(self) -> AsyncIterator[Pause]:
-        name = CUT + self._rand.random_bytes(16).hex().encode()
+        name = cut_name(self._own.node, self._rand.random_bytes(16))
 
         async def finish_parts() -> None:
             await self.notes.write(LOCKS, name, _CUT_BODY)
@@ -91,9 +91,11 @@ class StrongShard(ShardInstance):
             if not self.notes.read(LOCKS, name):
                 raise ShardMoved(f"{self.shard.title} has waited too long for the snapshots of the other shards")
 
+        self._coordinator.running.add(name)
         try:
             yield Pause(finish_parts, confirm)
         finally:
+            self._coordinator.running.discard(name)
             self._tasks.start("end a cut", self._end_pause(name))
 
     async def _end_pause(self, name: bytes) -> None:

@@ -2,20 +2,22 @@
 
 The client's receipt is stored with the decision, when the other parts have no results yet. So the home also stores a
 *guide*, which is a receipt with its own results and the places of the others. Each of those shards keeps its own.
+Their successors inherit all three kinds (`inherited_receipts.py`).
 """
 
 from __future__ import annotations
 
-from contextlib import closing
 from hashlib import sha256
 
 import msgspec
 from pynori_core.documents import Batch
 from pynori_core.writer import list_receipts
 
+from pynori.cluster.model.sharding import State
 from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.errors import ShardUnavailable
+from pynori.sharding.inherited_receipts import find_anywhere, find_here
 from pynori.sharding.parts import Split
 from pynori.sharding.shards import Shards
 from pynori.sharding.strong import calls
@@ -41,8 +43,7 @@ def add_guides(deciding: Batch, own: Batch, split: Split, id: bytes, timestamp: 
 async def complete_receipt(database: Database, shards: Shards, name: bytes, receipt: bytes) -> bytes:
     """Return a client's receipt with the results of all shards, or as it is if some are not available."""
     count, _, records = receipts.take_apart(receipt)
-    with closing(database.snapshot()) as snapshot:
-        stored_guide = receipts.find(snapshot, _guide_name(name))
+    stored_guide = find_here(database, _guide_name(name))
     if records or stored_guide is None:
         return receipt
     _, outline, own_records = receipts.take_apart(stored_guide)
@@ -62,8 +63,8 @@ async def complete_receipt(database: Database, shards: Shards, name: bytes, rece
 
 
 async def _ask_for_results(shards: Shards, group_name: str, id: bytes, timestamp: int) -> list[bytes] | None:
-    if (group := shards.map.group(group_name)) is None:
-        return None
+    if (group := shards.map.group(group_name)) is None or group.state is State.RETIRED:
+        return part_results_in(await find_anywhere(shards, part_receipt_name(group_name, id)))
     try:
         records: list[bytes] | None = await calls.call_any_member(shards, group, calls.APPLY, id, timestamp)
     except ShardUnavailable:
@@ -71,5 +72,18 @@ async def _ask_for_results(shards: Shards, group_name: str, id: bytes, timestamp
     return records
 
 
+def part_receipt_name(group_name: str, id: bytes) -> bytes:
+    """Return the name for the results of a part. A merge may bring those of one transaction together."""
+    return receipts.NEVER_EXPIRED + b"p" + sha256(id + group_name.lower().encode()).digest()[:15]
+
+
+def part_results_in(receipt: bytes | None) -> list[bytes] | None:
+    """Return the records of a part's results, without those of the notes around it."""
+    if receipt is None:
+        return None
+    _, _, records = receipts.take_apart(receipt)
+    return records[1:-1] or None
+
+
 def _guide_name(receipt_name: bytes) -> bytes:
-    return receipts.NEVER_EXPIRED + sha256(receipt_name).digest()[:16]
+    return receipts.NEVER_EXPIRED + b"g" + sha256(receipt_name).digest()[:15]

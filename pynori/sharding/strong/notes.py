@@ -60,6 +60,16 @@ def is_closure(lock_name: bytes) -> bool:
     return lock_name.startswith((FENCE, CUT))
 
 
+def cut_name(holder: str, id: bytes) -> bytes:
+    """Return the name of a cut's closure. `holder` is the tag of the node that takes the snapshot."""
+    return CUT + f"{holder}/{id.hex()}".encode()
+
+
+def holder_of_cut(lock_name: bytes) -> str:
+    holder, _, _ = lock_name.removeprefix(CUT).partition(b"/")
+    return holder.decode()
+
+
 @with_our_errors
 def erasure_of(name: bytes, *ids: str) -> Batch:
     """Return the batch that erases the notes of a name, as far as they exist."""

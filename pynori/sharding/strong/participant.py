@@ -6,7 +6,6 @@ Each is one commit with a condition that the writer checks, so none depends on a
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import closing
 from functools import partial
 
 import msgspec
@@ -27,9 +26,10 @@ from pynori.documents.trial import try_batch
 from pynori.errors import Overloaded, with_our_errors
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
+from pynori.sharding.inherited_receipts import find_here
 from pynori.sharding.parts import Part, Split, records_of
 from pynori.sharding.strong.extension_checks import confirm_extensions
-from pynori.sharding.strong.kept_results import add_guides
+from pynori.sharding.strong.kept_results import add_guides, part_receipt_name, part_results_in
 from pynori.sharding.strong.notes import (
     DECISIONS,
     GENERATION,
@@ -63,9 +63,8 @@ class Participant:
     async def decide(
         self, id: bytes, own: Batch, split: Split, decision: Decision, commit: Commit
     ) -> list[CommandResult]:
-        """Write the home's part with the decision, if its lock is still there."""
-        batch = _release_with(id, own)
-        with_our_errors(write_agreed_note)(batch, DECISIONS, id, msgspec.msgpack.encode(decision))
+        """Write the home's part with the decision, if its lock is still there. Its intent is erased later."""
+        batch = _release_with(id, copy_batch(own), DECISIONS, msgspec.msgpack.encode(decision))
         if not is_large(own):
             add_guides(batch, own, split, id, decision.timestamp)
         results = await commit(batch, decision.timestamp)
@@ -96,7 +95,7 @@ class Participant:
         async def take_and_try() -> None:
             taken = self._database.submit_here(copy_batch(taking))
             try:
-                await try_batch(self._database, copy_batch(batch, id))
+                await try_batch(self._database, copy_batch(batch), released_lock=id)
             finally:
                 await taken
 
@@ -114,9 +113,10 @@ class Participant:
         intent = self._notes.decode(INTENTS, id, Intent)
         if intent is None or (part := intent.part) is None:
             return self._kept_results(id)
-        batch = _release_with(id, await gil.run(part.is_large, partial(part.batch, may_be_refused=False)))
+        commands = await gil.run(part.is_large, partial(part.batch, may_be_refused=False))
+        batch = _release_with(id, commands, INTENTS, b"")
         if is_late or not part.is_large:  # A bulk insert would push the receipts of clients out.
-            receipts.Receipt(_receipt_name(id), digest=0).add(batch)
+            receipts.Receipt(part_receipt_name(self._database.name, id), digest=0).add(batch)
         try:
             results = await self._database.submit_here(batch, timestamp=timestamp)
         except Overloaded as error:
@@ -126,12 +126,7 @@ class Participant:
         return records_of(results[1 : 1 + len(part.commands)])
 
     def _kept_results(self, id: bytes) -> list[bytes] | None:
-        with closing(self._database.snapshot()) as snapshot:
-            receipt = receipts.find(snapshot, _receipt_name(id))
-        if receipt is None:
-            return None
-        _, _, records = receipts.take_apart(receipt)
-        return records[1:-1] or None
+        return part_results_in(find_here(self._database, part_receipt_name(self._database.name, id)))
 
     async def drop(self, id: bytes) -> None:
         """Erase the lock and the intent of a transaction that can never commit."""
@@ -163,12 +158,10 @@ def _taking_of(id: bytes, intent: Intent, batch: Batch, further_keys: Iterable[b
 
 
 @with_our_errors
-def _release_with(id: bytes, part: Batch) -> Batch:
-    """Return a part between the commands that erase its lock and its intent."""
-    batch = copy_batch(part, released_lock=id)
-    write_agreed_note(batch, INTENTS, id, b"")
-    return batch
+def _release_with(id: bytes, part: Batch, notes_id: str, body: bytes) -> Batch:
+    """Return a part between the release of its lock and the write of a note. It changes `part`.
 
-
-def _receipt_name(id: bytes) -> bytes:
-    return receipts.NEVER_EXPIRED + bytes.fromhex(id.decode())
+    The release is added last, because a full batch still takes that.
+    """
+    write_agreed_note(part, notes_id, id, body)
+    return copy_batch(part, released_lock=id)

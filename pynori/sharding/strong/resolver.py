@@ -1,6 +1,6 @@
-"""Ends the batches whose coordinators have failed, from the shard's own files. Every member does so.
+"""Ends the batches and cuts whose coordinators have failed, from the shard's own files. Every member does so.
 
-Times only decide when it acts. To act too early aborts a transaction that is still running, which then starts again.
+Times only decide when it acts. To act too early aborts one that is still running, which then starts again.
 """
 
 from __future__ import annotations
@@ -18,11 +18,20 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.sharding.cuts import HOLD_S_MAX
 from pynori.sharding.shards import Instance, Shards, together
 from pynori.sharding.strong import calls
 from pynori.sharding.strong.coordinator import Coordinator
-from pynori.sharding.strong.notes import CUT, DECISIONS, INTENTS, LOCKS, AgreedNotes, Decision, Intent
+from pynori.sharding.strong.notes import (
+    CUT,
+    DECISIONS,
+    INTENTS,
+    LOCKS,
+    AgreedNotes,
+    Decision,
+    Intent,
+    erasure_of,
+    holder_of_cut,
+)
 from pynori.sharding.strong.participant import Participant
 
 DOUBT_S: Final = 1.0  # the age of a note at which the preferred member looks after it
@@ -59,7 +68,7 @@ class Resolver:
         doubt_s = DOUBT_S if is_preferred else OTHERS_DOUBT_S
         for key, seen_at in self._seen_at.items():
             id, name = key
-            is_due = now - seen_at > (HOLD_S_MAX if id == LOCKS else doubt_s)
+            is_due = now - seen_at > doubt_s
             if is_due and key not in self._resolving and name not in self._coordinator.running:
                 self._resolving.add(key)
                 self._tasks.start(f"batch in doubt of {self._database.name}", self._resolve(id, name))
@@ -69,7 +78,9 @@ class Resolver:
         delivered = self._coordinator.delivered
         batch = Batch()
         while delivered and len(batch) < limits.BATCH_COMMANDS_MAX // 2:
-            write_agreed_note(batch, DECISIONS, delivered.pop(), b"")
+            id = delivered.pop()
+            write_agreed_note(batch, DECISIONS, id, b"")
+            write_agreed_note(batch, INTENTS, id, b"")
         if len(batch):
             await self._database.submit_here(batch)
 
@@ -87,7 +98,7 @@ class Resolver:
                 await self._end_intent(name)
             elif id == DECISIONS:
                 await self._deliver(name)
-            else:
+            elif not await self._is_running(self._coordinator.own._replace(node=holder_of_cut(name)), name):
                 await self._notes.write(LOCKS, name, b"")
         except PynoriError as error:
             self._failures[id, name] = error.message
@@ -117,7 +128,7 @@ class Resolver:
         await together(
             calls.call_any_member(self._shards, group, calls.APPLY, id, decision.timestamp) for group in groups
         )
-        await self._notes.write(DECISIONS, id, b"")
+        await self._database.submit_here(erasure_of(id, DECISIONS, INTENTS))
 
     async def _find_group(self, named: Instance) -> Shard | None:
         """Return a group, or None if it is lost or replaced. One is replaced only without intents and decisions."""
