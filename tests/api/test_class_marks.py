@@ -3,8 +3,9 @@
 import json
 from collections import deque
 from dataclasses import dataclass, make_dataclass
+from datetime import date
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Generic, TypeVar
 
 import msgspec
 import pydantic
@@ -251,5 +252,38 @@ def test_a_guess_of_pydantic_raises_where_warnings_are_errors(memory):
 def test_a_root_model_keeps_the_values_that_only_pydantic_writes(memory, kind, value):
     row_class = model("Row", [("pair", pydantic.RootModel[tuple[Cat | Kennel, kind]])])
     row = row_class(pair=(Kennel({}), value))
+    rows = memory.collection(row_class)
+    assert rows[rows.put(row)] == row
+
+
+T = TypeVar("T")
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+
+
+class Lowered(pydantic.RootModel[list[Cat | Kennel]]):
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def lower_keys(cls, items):
+        return [{key.lower(): value for key, value in item.items()} for item in items]
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Lowered, [{"NAME": "Tom"}]),
+        (pydantic.RootModel[list[pydantic.RootModel[dict[str, str]]]], [{"@class": "com.example.Cat"}]),
+        (pydantic.RootModel[list[Cat | Kennel | str | date]], [Cat("Tom"), "2020-01-01"]),
+        (pydantic.RootModel[dict[str, Cat | Kennel | float | int]], {"a": Cat("Tom"), "b": 2**53 + 1}),
+        (Box[int] | Box[str], Box("a")),
+    ],
+)
+def test_marks_do_not_spoil_a_value_that_needs_none(memory, kind, value):
+    row_class = model("Row", [("part", kind)])
+    row = row_class(part=value)
     rows = memory.collection(row_class)
     assert rows[rows.put(row)] == row

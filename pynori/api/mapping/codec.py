@@ -241,13 +241,32 @@ def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
             if dumped is value or _CLASS_SUFFIX not in (text := to_json(dumped)):
                 return dumped
             loaded = loader()(text)
-            if not has_bytes or to_json(dumper(loaded)) == text:  # The libraries encode bytes differently.
+            keeps_bytes = not has_bytes or to_json(dumper(loaded)) == text  # The libraries encode them differently.
+            if keeps_bytes and (shape.root is None or (_keeps_scalars(value, loaded) and _accepts(shape, loaded))):
                 return dumped
         if any(inner.of.__subclasses__() for inner in shapes_within(field.kind)):  # No reader can notice this loss.
             warn_caller(f"`{field.attribute}` is stored without marks, so a subclass in it is read as its base class")
         return value
 
     return dump
+
+
+def _keeps_scalars(value: Any, loaded: Any) -> bool:
+    """Return whether no string or integer in a container was read as another member of its union."""
+    if isinstance(value, dict) and isinstance(loaded, dict):
+        return all(map(_keeps_scalars, value.values(), loaded.values()))
+    if isinstance(value, list | tuple) and isinstance(loaded, list | tuple):
+        return all(map(_keeps_scalars, value, loaded))
+    return type(value) not in (str, int) or isinstance(loaded, type(value))
+
+
+def _accepts(root_model: Shape, loaded: Any) -> bool:
+    """Return whether a root model takes a value whose objects are already instances."""
+    try:
+        root_model.of.model_validate(loaded, strict=False)
+    except Exception:  # A validator that expects dicts may fail in any way.
+        return False
+    return True
 
 
 def _is_tuple_of_records(kind: Any) -> bool:
@@ -505,6 +524,10 @@ class RecordCodec:
         parent = shape if shape.library == "pydantic" else None
         fields = {field.name: field for field in ([shape.root] if shape.root else shape.fields)}
         codec_fields = [field for field in fields.values() if field.is_stored and not field.is_custom]
+        # In a root model that holds no class with fields, "@class" is an ordinary key.
+        self._is_plain_root = shape.root is not None and all(inner.root for inner in shapes_within(shape.root.kind))
+        if self._is_plain_root:
+            codec_fields = []
         self._dumpers = [
             (field, dumper) for field in codec_fields if (dumper := _field_dumper(shape, field)) is not None
         ]
@@ -618,6 +641,8 @@ class RecordCodec:
         root = self._shape.root
         assert root is not None
         doubts: list[str] = []
+        if self._is_plain_root:
+            return self._validate(decode(text), doubts)
         self.check_unions({root.name: msgspec.Raw(text)})
         return self._validate(self._for_pydantic(root, text, doubts), doubts)
 

@@ -70,7 +70,7 @@ def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:
     rivals = []
     waiting: list[type] = []
     newer_classes: list[type] = []
-    for base in declared:
+    for base in dict.fromkeys(declared):  # A union may have one generic class with different arguments.
         if mark in marks_of(base.of):
             rivals.append(base)
         else:
