@@ -5,7 +5,7 @@ from collections import deque
 from dataclasses import dataclass, make_dataclass
 from datetime import date
 from pathlib import Path
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
 import pydantic
@@ -287,3 +287,11 @@ def test_marks_do_not_spoil_a_value_that_needs_none(memory, kind, value):
     row = row_class(part=value)
     rows = memory.collection(row_class)
     assert rows[rows.put(row)] == row
+
+
+def test_a_migration_lets_pydantic_write_the_values_beside_an_instance(memory):
+    url = pydantic.HttpUrl("http://a.example/")
+    row = model("Row", [("parts", Any)])(parts={"a": [Dog("Rex"), b"ab", url, Box(url)]})
+    memory.put("rows/1", {"a": 1})
+    memory.migrate([Migration("change", "Rows", lambda _: row)])
+    assert memory.get("rows/1") == {"parts": {"a": [DOG, "ab", str(url), {"@class": "Box", "item": str(url)}]}}

@@ -107,9 +107,27 @@ class MarkWriter:
             with suppress(NameError):
                 part = shape.value_of(instance, field)
                 # An annotation such as Any does not describe the instances in its field.
-                if not any(shapes_within(field.kind)) and (converted := self._convert(part)) is not part:
+                if any(shapes_within(field.kind)):
+                    continue
+                if shape.library == "pydantic":
+                    dumped[field.name] = self._add_marks(part, dumped[field.name])
+                elif (converted := self._convert(part)) is not part:
                     dumped[field.name] = converted
         return mark_member(instance, needs_mark) | dumped
+
+    def _add_marks(self, value: Any, written: Any) -> Any:
+        """Return what pydantic has written for a value, in which only the instances that need marks are replaced."""
+        if isinstance(value, Mapping) and isinstance(written, dict) and len(value) == len(written):
+            return dict(zip(written, map(self._add_marks, value.values(), written.values()), strict=True))
+        if isinstance(value, SEQUENCES) and isinstance(written, list) and len(value) == len(written):
+            return list(map(self._add_marks, value, written))
+        if not is_instance(value):
+            return written
+        try:
+            dumped = self._dump(value, self._marks_all)
+        except TypeError:  # It has a value that only pydantic can write.
+            return mark_member(value, self._marks_all) | written
+        return dumped if CLASS.encode() in to_json(dumped) else written
 
 
 def _wraps(fields: dict[str, Any], document: Mapping[str, Any]) -> bool:
