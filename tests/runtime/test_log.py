@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
+from pynori.http.core.shapes import as_pynori_error
 from pynori.runtime.reporting import log
 
 
@@ -31,6 +32,17 @@ def test_json_lines() -> None:
         "level": "info", "src": "db", "node": "node0", "msg": "opened\nwell", "db": "shop", "count": 3, "path": "a",
     }  # fmt: skip
     assert (second["level"], second["err"]) == ("error", "ValueError: bad") and "ValueError" in second["stack"]
+
+
+def test_an_unexpected_failure_is_logged_with_its_stack() -> None:
+    for style in ("json", "text"):
+        stream = io.StringIO()
+        log.configure("info", style, "A", stream=stream)
+        try:
+            raise KeyError("cause")
+        except KeyError as error:
+            as_pynori_error(error, "/route")
+        assert "Traceback" in stream.getvalue() and "KeyError: 'cause'" in stream.getvalue()
 
 
 def test_text_lines_and_levels() -> None:

@@ -147,6 +147,13 @@ class _RecentLines(logging.Handler):
             RECENT.add((record.levelno, self.format(record)))
 
 
+def _fields_of(record: logging.LogRecord) -> dict[str, Any]:
+    """Return the fields of a record, with the exception that a caller of `logging` has given as `exc_info`."""
+    fields: dict[str, Any] = getattr(record, "fields", {})
+    error = record.exc_info[1] if record.exc_info else None
+    return fields if error is None else {**fields, "error": error}
+
+
 class JsonFormatter(logging.Formatter):
     """One JSON object per line: ts, level, src, node, msg, then the fields."""
 
@@ -163,7 +170,7 @@ class JsonFormatter(logging.Formatter):
             "node": self._node,
             "msg": record.getMessage(),
         }
-        for name, value in getattr(record, "fields", {}).items():
+        for name, value in _fields_of(record).items():
             if isinstance(value, BaseException):
                 line["err"] = f"{type(value).__name__}: {value}"
                 line["err.code"] = getattr(value, "code", "")
@@ -190,7 +197,7 @@ class TextFormatter(logging.Formatter):
         label = "" if level_name == "info" else f"{level_name} "
         if self._colored and level_name in _COLORS:
             label = f"{_COLORS[level_name]}{label}\x1b[0m"
-        fields = getattr(record, "fields", {})
+        fields = _fields_of(record)
         extras = "".join(f" {name}={value}" for name, value in fields.items() if not isinstance(value, BaseException))
         text = f"{timestamp} {label}" + one_line(
             f"{getattr(record, 'source', record.name)}: {record.getMessage()}{extras}"
