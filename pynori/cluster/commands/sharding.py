@@ -189,7 +189,7 @@ def release(view: View, fields: Fields, index: int) -> None:
     """Delete an instance of a retired group.
 
     fields: name, group, node and instance_id, which identify it; covered, a change vector that its successors have. Its
-    files are removed only if they hold nothing beyond that.
+    files are removed only if they hold nothing beyond that. It is None for a strong group, whose files always go.
     """
     record = view.get("records", fields["name"].lower())
     if record is None or group_id(record) != fields["group"] or fields["node"] not in instances(record):
@@ -201,7 +201,8 @@ def release(view: View, fields: Fields, index: int) -> None:
             if instance_id not in successor.lineage:
                 _extend_lineage(view, successor, [instance_id], index)
     databases.delete(view, {"name": fields["name"], "nodes": [fields["node"]], "hard": False, "spared": []}, index)
-    instance_files.note_unremoved(view, record, [fields["node"]], index, {fields["node"]: fields["covered"]})
+    covered = {} if fields["covered"] is None else {fields["node"]: fields["covered"]}
+    instance_files.note_unremoved(view, record, [fields["node"]], index, covered)
 
 
 # ---------------------------------------------------------------- their parts

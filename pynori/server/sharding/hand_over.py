@@ -229,4 +229,5 @@ async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: Clus
     if database.last_etag != last_etag:  # It has written extensions again, which the successors have yet to get.
         return
     fields = {"name": opened.name, "group": opened.group_id, "node": state.node_tag, "instance_id": database.id}
-    await state.sharded.propose("release", **fields, covered=vector)
+    # A strong follower may still apply commits, but the successors have had all of those since the switch.
+    await state.sharded.propose("release", **fields, covered=None if instance.is_strong else vector)
