@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -14,7 +15,7 @@ from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import HttpClient, RequestFailed, with_query
+from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.errors import RouteNotFound
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
@@ -88,6 +89,7 @@ def status(url: str, name: str, as_json: bool) -> None:
 @resharding_options
 def divide(url: str, name: str, count: int, replication_factor: int | None, **options: Any) -> None:
     """Divide database NAME evenly among COUNT new shards. An unsharded database becomes a sharded one."""
+    _warn_of_unique_rules(url, name)
     _reshard(url, name, "divide", {"shards": count, "replicationFactor": replication_factor}, **options)
 
 
@@ -172,6 +174,17 @@ def _status(client: HttpClient, name: str) -> dict[str, Any]:
 
 def _bytes(megabytes: float) -> int:
     return max(1, round(megabytes * limits.MIB)) if megabytes else 0
+
+
+def _warn_of_unique_rules(url: str, name: str) -> None:
+    """Name the collections whose unique rules will bind only some writers. The resharding reports any error."""
+    with server_at(url) as client, suppress(RequestFailed):
+        rules = client.get_json(database_path(name, "/unique"))["Rules"]
+        if collections := ", ".join(sorted({rule["Collection"] for rule in rules})):
+            say(
+                f"warning: on shards, the unique fields of {collections} are checked only for writes of pynori.open. "
+                "Imports and other clients can store duplicates."
+            )
 
 
 def _reshard(
