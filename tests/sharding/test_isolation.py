@@ -11,6 +11,7 @@ import pytest
 import pynori
 from pynori.errors import DuplicateValue
 from tests.sharding.databases import put
+from tests.sharding.test_copy import run
 
 STRONG = {"Replication.Consistency": "Strong"}
 _numbers = itertools.count()
@@ -216,3 +217,21 @@ def test_a_client_of_a_single_shard_can_run_a_transaction(shared, name):
 
     with pynori.open(f"{shared.url}/{shared.name}$0") as db:
         assert db.transaction(count) == 1
+
+
+def test_merged_queries_of_transactions_run_beside_those_of_another_database(cluster, db):
+    def count_in_transactions(database):
+        with pynori.open(f"{database.url}/{database.name}") as client:
+            client.collection("Things").put({"Kind": "a"})
+            query = "from Things group by Kind select Kind, count() as Count"
+            return {client.transaction(lambda _: client.query(query)[0]["Count"]) for _ in range(30)}
+
+    with cluster.database(2) as other:
+        assert run_together(count_in_transactions, [db, other]) == [{1}, {1}]
+
+
+def test_a_division_warns_that_unique_fields_will_bind_only_some_writers(plain):
+    with pynori.open(f"{plain.url}/{plain.name}") as client:
+        client.collection("Users", unique=["mail"]).put({"mail": "a"})
+    division = run("database", "shard", "divide", plain.name, "2", "--dry-run", "--url", plain.url)
+    assert "the unique fields of Users are checked only" in division.stderr

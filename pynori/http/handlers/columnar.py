@@ -48,7 +48,7 @@ async def _respond(request: Request, planned: PlannedQuery, fields: dict[str, Fi
         etag = str(context.facts.result_etag)
         header = etag_field(etag)
         if queries.STAMP_KEY in request.fields:
-            header += queries.stamp_field(queries.stamp_of_query(request, planned, context))
+            header += queries.stamp_field(queries.stamp_of_query(planned, context))
         if request.has_cached(etag):
             context.close()
             return Begun(b"", header, 304)

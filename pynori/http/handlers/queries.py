@@ -191,16 +191,10 @@ def finished_response(request: Request, pipelines: Pipelines, form: str, finishe
     return response
 
 
-def stamp_of_query(request: Request, planned: PlannedQuery, context: QueryContext) -> str:
-    if not is_merged(request):
-        return stamp_of(context.database, context.facts.last_etag)
-    from pynori.server.sharding.merged_queries import MergedQuery  # slow to import
-    from pynori.server.sharding.merged_reports import MergedReport
-
-    if isinstance(planned, MergedReport):
-        return planned.stamp
-    assert isinstance(planned, MergedQuery)
-    return planned.index.stamp
+def stamp_of_query(planned: PlannedQuery, context: QueryContext) -> str:
+    """Return what says which documents an open query has read. Any thread may call this."""
+    stamp = planned.stamp_of_shards
+    return stamp_of(context.database, context.facts.last_etag) if stamp is None else stamp
 
 
 def stamp_field(stamp: str) -> bytes:
@@ -280,7 +274,7 @@ def begin_response(request: Request, planned: PlannedQuery, form: str, is_checke
     etag = str(context.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if planned.shape.is_volatile else b"")
     if STAMP_KEY in request.fields:
-        fields += stamp_field(stamp_of_query(request, planned, context))
+        fields += stamp_field(stamp_of_query(planned, context))
     if request.has_cached(etag):
         context.close()
         return Begun(b"", fields, 304)

@@ -127,6 +127,11 @@ class PlannedQuery:
         return self.source is not None and self.source.scans
 
     @property
+    def stamp_of_shards(self) -> str | None:
+        """The joint stamp of the shards whose results the query merges, or None if it reads only this database."""
+        return None
+
+    @property
     def needs_thread(self) -> bool:
         """Whether the event loop must not even try to run it."""
         if self.plan.report is not None or self.scans:

@@ -130,6 +130,10 @@ class MergedQuery(PlannedQuery):
     shards: Shards
 
     @property
+    def stamp_of_shards(self) -> str:
+        return self.index.stamp
+
+    @property
     def needs_thread(self) -> bool:
         return True
 

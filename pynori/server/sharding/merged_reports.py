@@ -100,7 +100,7 @@ class MergedReport(PlannedQuery):
         return any(scan.is_declined for scan in self._scans)
 
     @property
-    def stamp(self) -> str:
+    def stamp_of_shards(self) -> str:
         return joint_stamp([scan.stamp for scan in self._scans])
 
     def respond(self, context: QueryContext) -> Execution:
@@ -110,7 +110,7 @@ class MergedReport(PlannedQuery):
         return super().execute(context, Overrides(report_groups=self._find_groups))
 
     def _result_etag(self, pipeline: Pipeline, last_etag: int, moment: Moment | None) -> int:
-        return etag_number(super()._result_etag(pipeline, 0, moment), self.stamp)
+        return etag_number(super()._result_etag(pipeline, 0, moment), self.stamp_of_shards)
 
     def _find_groups(self, context: QueryContext, plan: ScanPlan) -> list[Group] | None:
         if self._is_declined:
