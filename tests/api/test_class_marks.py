@@ -295,3 +295,15 @@ def test_a_migration_lets_pydantic_write_the_values_beside_an_instance(memory):
     memory.put("rows/1", {"a": 1})
     memory.migrate([Migration("change", "Rows", lambda _: row)])
     assert memory.get("rows/1") == {"parts": {"a": [DOG, "ab", str(url), {"@class": "Box", "item": str(url)}]}}
+
+
+@pytest.mark.filterwarnings("error")
+def test_the_validator_of_a_field_may_expect_the_plain_data_of_a_root_model(memory):
+    copy_items = pydantic.BeforeValidator(lambda items: [{**item} for item in items])
+    row_class = model("Row", [("pets", Annotated[pydantic.RootModel[list[Cat | Dog]], copy_items])])
+    row = row_class(pets=[{"name": "Tom"}])
+    rows = memory.collection(row_class)
+    assert rows[rows.put(row)] == row
+    memory.put("rows/1", {"pets": [DOG]})
+    with pytest.raises(RuntimeWarning, match="guessed"):
+        rows.get(1)

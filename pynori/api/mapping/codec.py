@@ -633,8 +633,22 @@ class RecordCodec:
                 values[field.name] = values[field.name].astype(decode(bytes(dtype)))
         if shape.library == "pydantic":
             self.check_unions(members)
-            return self._validate(values, doubts)
+            return self._validate_fields(values, doubts)
         return self._build_object(values)
+
+    def _validate_fields(self, values: dict[str, Any], doubts: list[str]) -> Any:
+        """Build a pydantic model. If it refuses the instances of root models, it gets their plain data."""
+        try:
+            return self._validate(values, doubts)
+        except Exception:  # A validator that expects plain data may fail in any way.
+            roots = {name: part for name, part in values.items() if getattr(part, "__pydantic_root_model__", False)}
+            if not roots:
+                raise
+        value = self._validate(values | {name: decode(to_json(root)) for name, root in roots.items()}, doubts)
+        for name, root in roots.items():
+            if self._shape.value_of(value, self._fields[name]) != root:
+                warn_caller(f"the classes in `{name}` are guessed, since a validator refuses their instances")
+        return value
 
     def load_root(self, text: bytes) -> Any:
         """Build a root model from its JSON. Raises one of MISFITS."""
