@@ -18,6 +18,7 @@ from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.http.handlers.checked_batches import _CheckedBatch
 from pynori.server.strong.recovery import StrongRecovery
+from pynori.server.databases.files import DatabaseFiles
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
@@ -180,6 +181,15 @@ def test_a_fence_is_lifted_when_its_resharding_is_cancelled(cluster, accounts):
         advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
     db.save(put(payee, {"Balance": 1}))
     assert balances(db, payee) == [1]
+
+
+def test_the_files_of_a_retired_member_go_although_it_has_applied_commits_late(cluster, accounts, tmp_path):
+    db, _, payee = accounts
+    assert len(list(tmp_path.rglob(f"{NAME}$1"))) == 3
+    with mock.patch.object(DatabaseFiles, "has_more", mock.AsyncMock(return_value=True)):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+        advance_until(cluster, lambda: not list(tmp_path.rglob(f"{NAME}$1")))
+    assert balances(db, payee) == [0]
 
 
 def test_requests_leave_a_frozen_member_within_seconds(cluster, accounts):
