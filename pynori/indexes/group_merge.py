@@ -110,14 +110,19 @@ class GroupMerge:
 
     def _put_group(self, key: bytes) -> None:
         id = key.hex() if len(key) < DIGEST_SIZE_BYTES else blake2b(key, digest_size=DIGEST_SIZE_BYTES).hexdigest()
-        rows = [(key, row) for row in self.parts.take_rows(key)]
+        rows = self.parts.take_rows(key)
         group_count = self._groups.group_count
-        self._groups.put(id, rows[:ROWS_PER_ID_MAX])
+        if len(rows) <= ROWS_PER_ID_MAX:
+            self._groups.put(id, rows)
+        else:
+            self._put_long_group(id, rows)
         if self._groups.group_count > group_count:
             self._keys.append(key)
-        for start in range(ROWS_PER_ID_MAX, len(rows), ROWS_PER_ID_MAX):
-            self._has_long_parts = True
-            self._groups.put(f"{id}/{start}", rows[start : start + ROWS_PER_ID_MAX])
+
+    def _put_long_group(self, id: str, rows: list[tuple[bytes, bytes]]) -> None:
+        self._has_long_parts = True
+        for start in range(0, len(rows), ROWS_PER_ID_MAX):
+            self._groups.put(f"{id}/{start}" if start else id, rows[start : start + ROWS_PER_ID_MAX])
 
     def _commit(self) -> MergedGroups:
         with closing(self._database.snapshot()) as documents, self._writer as writer:

@@ -12,6 +12,7 @@ hidden groups are listed in the metadata too.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -36,6 +37,8 @@ READ_STEP: Final = 1_024  # entries
 _encode = msgspec.msgpack.Encoder().encode
 _decode_part = msgspec.msgpack.Decoder(Part).decode
 _decode_names = msgspec.msgpack.Decoder(set[str]).decode
+_encode_json = msgspec.json.Encoder().encode
+_decode_json = msgspec.json.Decoder().decode
 _NO_NAMES: Final = _encode([])
 
 
@@ -96,7 +99,7 @@ def changed_parts(
         selected = present if entries is None else present & entries
         if is_auto:
             results = dict(auto_results(snapshot, selected))
-            yield from ((id, results.get(id)) for id in step)
+            yield from zip(step, map(results.get, step), strict=True)
             continue
         unselected_ids = set(snapshot.documents(present - selected))
         for id in step:
@@ -116,21 +119,22 @@ def auto_results(snapshot: IndexSnapshot, entries: Matches) -> Iterator[tuple[st
     """Yield the ids and the JSON of some groups of an automatic index."""
     for start in range(0, len(entries), READ_STEP):
         step = entries[start : start + READ_STEP]
-        yield from (
-            (id, json) for id, json in zip(snapshot.documents(step), snapshot.stored(step), strict=True) if json
-        )
+        results = zip(snapshot.documents(step), snapshot.stored(step), strict=True)
+        yield from [(id, json) for id, json in results if json]
 
 
 def auto_part_reader(definition: AutoIndexDefinition) -> Callable[[bytes], Part]:
     """Return a function that makes a part for a definition from a result of an automatic index that covers it."""
     keys = [group.path for group in definition.group_by]
     sums = [sum_field(path, keys) for path in definition.summed_paths]
-    count = count_field(keys)
-    reduce = SumReduce(len(sums))
+    names = [*keys, *sums, count_field(keys)]
+    values_of = itemgetter(*names)
+    key_places = slice(len(keys))
+    sum_places = slice(len(keys), -1)
+    pack = SumReduce(len(sums)).pack
 
     def read_part(json: bytes) -> Part:
-        result = msgspec.json.decode(json)
-        key = msgspec.json.encode([result[name] for name in keys])
-        return key, [reduce.pack(result[count], [result[name] for name in sums])]
+        values = values_of(_decode_json(json))
+        return _encode_json(values[key_places]), [pack(values[-1], values[sum_places])]
 
     return read_part
