@@ -1,7 +1,7 @@
 """Runs the searches for unused id numbers (`numbers.py`) in a database that may be sharded.
 
 In a sharded database, an id may be on any shard. The search then runs in a thread, against an object that looks like
-one database but asks all shards.
+one database but asks all shards. A long range takes many lookups, so each shard searches it among its own ids.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from pynori.documents.numbers import NO_DOCUMENTS, NumberedDocuments, exists
-from pynori.documents.other_shards import BlockingReads
+from pynori.documents.numbers import NO_DOCUMENTS, DividedDocuments, NumberedDocuments, exists
+from pynori.documents.other_shards import BlockingReads, Holds
 from pynori.limits import GIL_STEP_ITEMS
 from pynori.runtime.scheduling import gil
 
 Result = TypeVar("Result")
+
+_SENT_NUMBER_MAX = 2**64 - 1  # of MessagePack. A user can write a higher one into a HiLo document.
 
 
 class SearchedDatabase(NumberedDocuments, Protocol):
@@ -28,7 +30,7 @@ class _Loaded(NamedTuple):
     found: int
 
 
-class _AllShards:
+class _AllShards(DividedDocuments):
     """The ids of all shards of a database, for a search in a thread."""
 
     conflict_count = 0  # A shard with conflicts reports every prefix as present, so nothing is missed.
@@ -43,7 +45,29 @@ class _AllShards:
         return _Loaded(sum(document is not None for document in self._reads.fetch(ids, has_json=False)))
 
     def list_by_prefix(self, prefix: str, *, matches: str, start: int, page_size: int, metadata_only: bool) -> bytes:
-        return b"" if self._reads.has_prefix(prefix, matches, start) else NO_DOCUMENTS
+        return b"" if self._reads.has_prefix(prefix) else NO_DOCUMENTS  # A false match only costs more lookups.
+
+    def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:
+        if high > _SENT_NUMBER_MAX:
+            return None
+        return self._reads.wait_for(self._reads.neighbours.last_taken_in_each(prefix, suffix, low, high))
+
+
+class OneShard:
+    """The ids of one shard, for a search in which those of the others count as free."""
+
+    def __init__(self, database: NumberedDocuments, holds: Holds) -> None:
+        self._database = database
+        self._holds = holds
+        self.conflict_count = database.conflict_count
+        self.list_by_prefix = database.list_by_prefix
+
+    def head(self, id: str) -> Any:
+        return self._database.head(id) if self._holds(id) else None
+
+    def load(self, ids: Sequence[str], *, metadata_only: bool) -> Any:
+        own_ids = list(filter(self._holds, ids))
+        return self._database.load(own_ids, metadata_only=metadata_only) if own_ids else _Loaded(0)
 
 
 async def search(database: SearchedDatabase, work: Callable[[NumberedDocuments], Result]) -> Result:

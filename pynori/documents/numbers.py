@@ -10,6 +10,7 @@ length, as `users/1234` has.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Protocol
 
@@ -34,6 +35,14 @@ class NumberedDocuments(Protocol):
     def list_by_prefix(
         self, prefix: str, *, matches: str, start: int, page_size: int, metadata_only: bool
     ) -> bytes: ...
+
+
+class DividedDocuments(ABC):
+    """Documents in several places, each of which can search its own."""
+
+    @abstractmethod
+    def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:
+        """Return the result of `last_taken` in each place, or None if they cannot be asked for that now."""
 
 
 def id_prefix(collection: str) -> str:
@@ -61,6 +70,10 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
 
     The search goes down from `high`, and skips each block of 10, 100, ... numbers whose common prefix no id has.
     """
+    if high - low + 1 > LOADED_AT_ONCE_MAX and isinstance(database, DividedDocuments):
+        numbers = database.last_taken_in_each(prefix, suffix, low, high)
+        if numbers is not None:
+            return max((number for number in numbers if number is not None), default=None)
     in_blocks = not database.conflict_count  # A listing by prefix would miss ids in conflict.
     if 1 < high - low + 1 <= LOADED_AT_ONCE_MAX:
         hundreds = range(low // 100, high // 100 + 1)

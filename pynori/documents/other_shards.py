@@ -93,8 +93,11 @@ class Neighbours(Protocol):
     async def ask(self, id: str, question: str) -> bytes:
         """Return the result of a script's question about the extensions of a document, from the shard that holds it."""
 
-    async def has_prefix(self, prefix: str, matches: str, start: int) -> bool:
+    async def has_prefix(self, prefix: str) -> bool:
         """Return whether `numbers.has_prefix` may be true for any one shard."""
+
+    async def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:
+        """Return the result of `numbers.last_taken` in each shard, or None if one does not give it."""
 
 
 def read_for_neighbour(snapshot: DocumentSnapshot, id: str, has_json: bool) -> Fetched:
@@ -202,8 +205,8 @@ class BlockingReads:
     def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
         return self.wait_for(self.neighbours.fetch(ids, has_json))
 
-    def has_prefix(self, prefix: str, matches: str = "", start: int = 0) -> bool:
-        return self.wait_for(self.neighbours.has_prefix(prefix, matches, start))
+    def has_prefix(self, prefix: str) -> bool:
+        return self.wait_for(self.neighbours.has_prefix(prefix))
 
     def read_rows(
         self, id: str | None, read: str, arguments: Sequence[Any], options: Mapping[str, Any]

@@ -28,7 +28,8 @@ from pynori.cluster.model.sharding import Buckets, Shard, ShardMap, State, bitma
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.locks import Lock
-from pynori.documents.numbers import has_prefix
+from pynori.documents.number_search import OneShard
+from pynori.documents.numbers import has_prefix, last_taken
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
@@ -290,11 +291,15 @@ class ShardInstance(ABC):
         )
         return result
 
-    async def has_prefix(self, prefix: str, matches: str, start: int) -> bool:
+    async def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:
+        if not self.has_old_nodes:
+            with suppress(PynoriError):  # The single lookups wait for moves, and work on all versions.
+                shards = self.shards.map.all_shards()
+                return await self.shards.call_each(shards, "last taken", prefix, suffix, low, high)
+        return None
+
+    async def has_prefix(self, prefix: str) -> bool:
         shards = self.shards
-        if (matches or start) and not self.has_old_nodes:
-            with suppress(PynoriError):  # The coarser call waits for moves, and works on all versions.
-                return any(await shards.call_each(shards.map.all_shards(), "has pattern", prefix, matches, start))
         return any(await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), "has prefix", prefix)))
 
     # ---- the calls of other shards, which PROTOCOL.md lists
@@ -362,9 +367,12 @@ class ShardInstance(ABC):
         with closing(self._database.snapshot()) as snapshot:
             return answer(snapshot, question, SHARD_ANSWERS)
 
-    def serve_has_prefix(self, prefix: str, matches: str = "", start: int = 0) -> bool:
+    def serve_has_prefix(self, prefix: str) -> bool:
         has_conflicts = bool(self._database.conflict_count)  # A listing omits them.
-        return has_conflicts or has_prefix(self._database, prefix, matches, start)
+        return has_conflicts or has_prefix(self._database, prefix)
+
+    def serve_last_taken(self, prefix: str, suffix: str, low: int, high: int) -> Awaitable[int | None]:
+        return self.read_in_thread(last_taken, OneShard(self._database, self.holds), prefix, suffix, low, high)
 
 
 def read_documents(snapshot: DocumentSnapshot, ids: list[str], has_json: bool) -> list[Fetched]:

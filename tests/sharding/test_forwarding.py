@@ -60,3 +60,15 @@ def test_a_range_of_ids_avoids_a_document_among_shorter_numbers(db):
         "GET", "/hilo/next", tag="things", lastMax=11_999, lastBatchSize=1_000, lastRangeAt=first["LastRangeAt"]
     )
     assert taken["Low"] == 12_346
+
+
+def test_a_long_range_of_ids_begins_after_the_last_document_of_any_shard(db):
+    first = db.ask("GET", "/hilo/next", tag="things")
+    shards = set()
+    for start in range(10_000, 130_000, 10_000):
+        ids = [f"things/{start + offset}-{first['ServerTag']}" for offset in (1, 700, 1_998, 1_999)]
+        db.store({id: {} for id in ids})
+        shards.add(db.shard_of(ids[-1]))
+        taken = db.ask("GET", "/hilo/next", tag="things", lastMax=start, lastBatchSize=2_000)
+        assert taken["Low"] == start + 2_000
+    assert len(shards) > 1

@@ -192,7 +192,7 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("fetch", lambda instance, *arguments: instance.serve_fetch(*arguments), Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),
     ("has prefix", ShardInstance.serve_has_prefix, Needs.SERVING),
-    ("has pattern", ShardInstance.serve_has_prefix, Needs.SERVING),
+    ("last taken", ShardInstance.serve_last_taken, Needs.SERVING),
     ("read rows", lambda instance, *arguments: instance.imports.serve_rows(*arguments), Needs.SERVING),
     ("store items", lambda instance, *arguments: instance.imports.serve_items(*arguments), Needs.SERVING),
     ("stored contents", lambda instance, named: instance.imports.serve_stored(named), Needs.SERVING),
