@@ -12,6 +12,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum, auto
+from operator import countOf
 
 from pynori_core.documents import Batch, batch_keys, key_of
 from pynori_core.writer import changed_keys
@@ -213,9 +214,12 @@ class Locks:
 
     def release(self, lock: Lock) -> None:
         self.of_batches.pop(lock, None)
-        for key in lock.keys:
-            if self._by_key.get(key) is lock:
-                del self._by_key[key]
+        if len(self._by_key) == len(lock.keys) == countOf(self._by_key.values(), lock):  # No other lock has a key.
+            self._by_key.clear()
+        else:
+            for key in lock.keys:
+                if self._by_key.get(key) is lock:
+                    del self._by_key[key]
         if lock in self._with_prefixes:
             self._with_prefixes.remove(lock)
         lock.released.set()

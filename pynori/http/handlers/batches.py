@@ -389,6 +389,8 @@ def _patched_size_bytes(result: object) -> int:
 
 async def _fetch_patched_elsewhere(database: Database, results: Sequence[object]) -> None:
     """Fetch the documents of other shards whose extensions a patch may have changed, for `modified_document`."""
+    if PatchResult not in map(type, results):
+        return
     patches = (result for result in results if isinstance(result, PatchResult) and result.may_have_new_lists)
     foreign = [patch for patch in patches if not database.holds(patch.id)]
     if not foreign or database.neighbours is None:
