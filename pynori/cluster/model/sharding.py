@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import pairwise
 from typing import Any, Final
@@ -70,6 +70,15 @@ class Shard:
     topology: Topology
     lineage: tuple[str, ...] = ()  # see `lineage.py`
     is_strong: bool = False
+    # These follow from the other fields. They are not properties, because every request reads them.
+    members: Sequence[str] = field(init=False, compare=False)  # the nodes that serve it, the preferred one first
+    stamp: int = field(init=False, compare=False)  # the raft index of the last change of its topology
+    is_current: bool = field(init=False, compare=False)  # requests are routed to it, because it is serving or fenced
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "members", self.topology.members)
+        object.__setattr__(self, "stamp", self.topology.stamp)
+        object.__setattr__(self, "is_current", self.state in _CURRENT_STATES)
 
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Shard:
@@ -81,21 +90,6 @@ class Shard:
         name = record["DatabaseName"]
         is_strong = record.get(SEQUENCE) is not None
         return cls(name, shard_field["Number"], topology.group_id, buckets, state, topology, lineage, is_strong)
-
-    @property
-    def members(self) -> Sequence[str]:
-        """The nodes that serve it, the preferred one first."""
-        return self.topology.members
-
-    @property
-    def stamp(self) -> int:
-        """The raft index of the last change of its topology."""
-        return self.topology.stamp
-
-    @property
-    def is_current(self) -> bool:
-        """Whether requests for its buckets are routed to it, because it is serving or fenced."""
-        return self.state in _CURRENT_STATES
 
     @property
     def has_one_copy(self) -> bool:
@@ -142,6 +136,7 @@ class ShardMap:
         "has_been_strong",
         "id",
         "is_disabled",
+        "is_strong",
         "lost",
         "name",
         "owner_numbers",
@@ -158,6 +153,8 @@ class ShardMap:
         self.is_disabled = bool(records[0]["Disabled"])
         self.groups = tuple(sorted(map(Shard.of, records), key=lambda group: group.number))
         self.shards = tuple(group for group in self.groups if group.is_current)
+        # All shards that serve at one time have the same consistency.
+        self.is_strong = (self.shards or self.groups)[0].is_strong
         # If so, the shards have receipts of cluster-wide batches.
         self.has_been_strong = any(shard.is_strong for shard in self.shards) or SEQUENCE_END in records[0]
         # The buckets of shards whose last node was removed by force.
@@ -170,11 +167,6 @@ class ShardMap:
         self.owner_numbers = [None if owner is None else owner.number for owner in self.owners]
         self._serving = _Ranges(self.shards)
         self._filling = _Ranges(self.targets)
-
-    @property
-    def is_strong(self) -> bool:
-        """Whether the shards are strong groups. All that serve at one time have the same consistency."""
-        return (self.shards or self.groups)[0].is_strong
 
     @property
     def changes_consistency(self) -> bool:

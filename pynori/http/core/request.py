@@ -255,7 +255,7 @@ class Route:
             if not self._may_be_lenient(request, error):
                 raise
             return self._orchestrate_strictly(request, error)
-        if isinstance(reply, CoroutineType) and request.body:
+        if type(reply) is CoroutineType and request.body:
             return self._watch_orchestrator(request, reply)
         return reply
 

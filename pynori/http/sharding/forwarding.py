@@ -95,7 +95,8 @@ def shard_request(
 def run_here(opened: OpenDatabase, inner: ShardRequest) -> Reply:
     """Run a request on an instance that has been admitted. The instance stays until the request has ended."""
     inner.database_name = opened.name
-    return _count_until_end(opened, inner, inner.route.call(inner, True))
+    reply = inner.route.call(inner, True)
+    return reply if type(reply) is Response else _count_until_end(opened, inner, reply)
 
 
 def _count_until_end(opened: OpenDatabase, inner: ShardRequest, reply: Reply) -> Reply:

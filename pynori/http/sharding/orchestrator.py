@@ -75,15 +75,10 @@ class Orchestrator:
 
     def forward(self, shard: Shard) -> Reply:
         """Let one shard respond to the request. The usual case, in which its preferred instance does, needs no task."""
-        inner = shard_request(self.request)
-        instance = Instance.of(shard, self.shards.preferred_node(shard))
-        try:
-            if instance.node != self.shards.network.node_tag:
-                recover = partial(self.fail_over, shard, instance)
-                return Deferred(forwarding.send(inner, instance), forwarding.response_of, recover)
-            reply = self._run_here(inner, instance)
-        except Unavailable as error:
-            return self.fail_over(shard, instance, error)
+        return _forward(self.request, self.map, shard, self._is_repeated)
+
+    def watch(self, shard: Shard, instance: Instance, reply: Reply) -> Reply:
+        """Return a reply that fails over if the unfinished one of an instance fails."""
         if type(reply) is Deferred:
             reply.recover = partial(self._recover, shard, instance, reply.recover)
         return self._watched(shard, instance, reply) if isinstance(reply, CoroutineType) else reply
@@ -167,6 +162,26 @@ class Orchestrator:
         return await self._send_to(shard_request(self.request), Instance.of(shard, node))
 
 
+def _forward(request: Request, shard_map: ShardMap, shard: Shard, is_repeated: bool) -> Reply:
+    """Give a request to the preferred instance of a shard. One that responds at once needs no orchestrator."""
+    server = request.listener.server
+    inner = shard_request(request)
+    node = shard.members[0]
+    own_node = server.state.node_tag
+    if node != own_node:
+        node = Shards(server.sharding.network, shard_map.name).preferred_node(shard)
+    try:
+        if node == own_node:
+            reply = forwarding.run_here(server.sharding.calls.find(shard.name, shard.group_id), inner)
+        else:
+            reply = Deferred(forwarding.send(inner, Instance.of(shard, node)), forwarding.response_of)
+    except Unavailable as error:
+        return Orchestrator(request, shard_map, is_repeated).fail_over(shard, Instance.of(shard, node), error)
+    if type(reply) is Response:
+        return reply
+    return Orchestrator(request, shard_map, is_repeated).watch(shard, Instance.of(shard, node), reply)
+
+
 ShardedHandler = Callable[[Orchestrator], Reply]
 
 
@@ -179,6 +194,8 @@ class Rule:
     is_gated: bool = True  # whether a request that names one shard is refused while that shard is not serving
     # Returns an id if `handler` would only forward the request to its shard. The engine then does that instead.
     forwarded_id: Callable[[Request], str | None] | None = None
+    # Returns the shard that gets the whole request, or None if `handler` has to serve it.
+    sole_shard: Callable[[Request, ShardMap], Shard | None] | None = None
 
     def orchestrate(self, request: Request) -> Reply | None:
         """Serve a request whose path names a sharded database.
@@ -187,7 +204,7 @@ class Rule:
         handler.
         """
         if SEPARATOR in request.database_name:
-            opened, _ = request.server.databases.look_up(request.database_name.lower())
+            opened, _ = request.listener.server.databases.look_up(request.database_name.lower())
             if self.is_gated and opened is not None and opened.shard.instance is not None:
                 opened.shard.instance.admit()
                 if _PREFERRED in request.fields:
@@ -201,17 +218,18 @@ class Rule:
             reply = self.begin(request, is_repeated=False)
         except ShardMoved:
             return _after_move(request)
-        return _again_after_move(request, reply) if isinstance(reply, CoroutineType) else reply
+        return _again_after_move(request, reply) if type(reply) is CoroutineType else reply
 
     def begin(self, request: Request, is_repeated: bool) -> Reply:
         """Make one attempt with the present map."""
         shard_map = request.listener.sharded[request.database_name.lower()]
         if shard_map.is_disabled and request.route.loads:
             raise DatabaseDisabled(f"The database '{shard_map.name}' is disabled")
-        orchestrator = Orchestrator(request, shard_map, is_repeated)
         if request.query_text and SHARD_NUMBER in request.query:
-            return orchestrator.to_named_instance()
-        return self.handler(orchestrator)
+            return Orchestrator(request, shard_map, is_repeated).to_named_instance()
+        if self.sole_shard is not None and (shard := self.sole_shard(request, shard_map)) is not None:
+            return _forward(request, shard_map, shard, is_repeated)
+        return self.handler(Orchestrator(request, shard_map, is_repeated))
 
 
 async def _after_failed_forward(

@@ -11,16 +11,17 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.errors import RequestTimeout
 from pynori.http.core.request import Request
-from pynori.http.core.response import JSON, JSON_LINES, Answer, Reply, Response, etag_field, json_response, settle
+from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
 from pynori.http.handlers.columnar import offers_columns
 from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
 from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.http.sharding import aggregates, by_query, columnar, exploring, held_moments, listings
 from pynori.http.sharding import query_responses as responses
-from pynori.http.sharding.orchestrator import Orchestrator, Rule, ShardedHandler
+from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
@@ -42,15 +43,9 @@ async def _query_of(request: Request, **changes: Any) -> QueryRequest:
     return query
 
 
-def _unless_on_one_shard(merge: ShardedHandler) -> Rule:
-    """Return a rule that forwards a posted query if one shard can run all of it, and otherwise calls `merge`."""
-
-    def handler(orchestrator: Orchestrator) -> Reply:
-        request = orchestrator.request
-        shard = sole_shard(orchestrator.map, request.body)
-        return merge(orchestrator) if shard is None or offers_columns(request) else orchestrator.forward(shard)
-
-    return own(handler, "each shard")
+def _sole_shard_of(request: Request, shard_map: ShardMap) -> Shard | None:
+    """Return the shard that can run all of a posted query, if there is one."""
+    return None if offers_columns(request) else sole_shard(shard_map, request.body)
 
 
 async def run_held_query(orchestrator: Orchestrator) -> Answer:
@@ -176,7 +171,7 @@ RULES: Rules = {
     "DELETE /queries": own(by_query.delete, "each shard"),
     "GET /queries": own(run_query, "each shard"),
     "PATCH /queries": own(by_query.patch, "each shard"),
-    "POST /queries": _unless_on_one_shard(run_posted_query),
+    "POST /queries": Rule(run_posted_query, "each shard", sole_shard=_sole_shard_of),
     "POST /queries/check": HERE,
     "POST /queries/page": own(exploring.page, "each shard"),
     "POST /queries/preview": own(exploring.preview, "each shard"),
@@ -186,5 +181,5 @@ RULES: Rules = {
     "POST /queries/try": by_id("id"),
     "POST /queries/values": own(exploring.values, "each shard"),
     "GET /streams/queries": own(stream, "each shard"),
-    "POST /streams/queries": _unless_on_one_shard(stream),
+    "POST /streams/queries": Rule(stream, "each shard", sole_shard=_sole_shard_of),
 }

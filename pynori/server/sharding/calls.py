@@ -40,6 +40,9 @@ class Needs(Enum):
     OPEN = "it is open, whatever the state of its group, and even while it is being removed from the group"
 
 
+# Looking up a member of an enum is slow, and every call needs these.
+_SERVING = Needs.SERVING
+_OPEN = Needs.OPEN
 _OF_PREFERRED = (Needs.SERVING, Needs.ADMITTED)
 
 
@@ -87,19 +90,20 @@ class ShardCalls:
         """
         databases = self._databases
         try:
-            opened = databases.find_for_siblings(name) if needs is Needs.OPEN else databases.find(name)
+            opened = databases.find_for_siblings(name) if needs is _OPEN else databases.find(name)
         except DatabaseLoadFailure as error:
             if databases.look_up(name.lower()) == (None, None):  # it is being opened or closed
                 raise DatabaseClosed(error.message) from error
             raise
         if opened.group_id != group_id:
             raise DatabaseNotRelevant(f"'{name}' on this node belongs to another database of that name")
-        if opened.shard.instance is None:
+        instance = opened.shard.instance
+        if instance is None:
             raise ShardMoved(f"database '{name}' is not sharded on this node")
-        if needs is not Needs.OPEN:
-            opened.shard.instance.admit()
-        if needs in _OF_PREFERRED and isinstance(opened.shard.instance, EventualShard):
-            opened.shard.instance.catch_up.admit()
+        if needs is not _OPEN:
+            instance.admit()
+        if needs in _OF_PREFERRED and isinstance(instance, EventualShard) and not instance.catch_up.is_sole:
+            instance.catch_up.admit()
         return opened
 
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
@@ -122,10 +126,10 @@ class ShardCalls:
         instance = opened.shard.instance
         if needs in _OF_PREFERRED and instance is not None and stamp not in (None, instance.shard.stamp):
             instance.admit_as_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
-        given = (input, *arguments) if takes_input else arguments
-        if needs is Needs.SERVING and isinstance(instance, StrongShard):
-            return _run_after_barrier(instance, partial(handler, opened, *given))
-        return handler(opened, *given)
+        given = (opened, input, *arguments) if takes_input else (opened, *arguments)
+        if needs is _SERVING and isinstance(instance, StrongShard):
+            return _run_after_barrier(instance, partial(handler, *given))
+        return handler(*given)
 
     async def serve_here(
         self, group_name: str, group_id: str, name: str, arguments: Sequence[Any], input: Items | None

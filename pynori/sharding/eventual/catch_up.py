@@ -53,11 +53,14 @@ class CatchUp:
 
     def __init__(self, database: Database, shard: Shard, network: Network) -> None:
         self.stand_in = StandIn(NEXT_STEP_S_MAX)
+        # The instance is the only Member, and no catch-up is left over, so `admit` passes until the next `follow`.
+        self.is_sole = False
         self._database = database
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._shard = shard
         self._later_nodes = self._members_after_this(shard)
+        self._is_first = shard.members[0] == network.node_tag
         # The node's connection count when the last catch-up began. A catch-up is due if the count differs, or this is
         # None.
         self._connection_count: int | None = None
@@ -69,18 +72,16 @@ class CatchUp:
 
     def follow(self, shard: Shard) -> None:
         """Adopt the present order of the Members. If this instance has moved forward, a catch-up becomes due."""
+        self.is_sole = False
         earlier_nodes = set(self._earlier_nodes)
         was_first = self._is_first
         self._shard = shard
         self._later_nodes = self._members_after_this(shard)
+        self._is_first = shard.members[0] == self._network.node_tag
         has_overtaken = not earlier_nodes.isdisjoint(self._later_nodes)
         self._was_away |= has_overtaken
         if has_overtaken or (self._is_first and not was_first):
             self._connection_count = None
-
-    @property
-    def _is_first(self) -> bool:
-        return self._shard.members[0] == self._network.node_tag
 
     @property
     def _earlier_nodes(self) -> list[str]:
@@ -133,6 +134,7 @@ class CatchUp:
         """Start a catch-up in the background, if one is due and none is running."""
         if not self._later_nodes:  # Nobody can have served in its place.
             self._was_away = False
+            self.is_sole = self._is_first and self._task is None
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
             self._task = asyncio.create_task(self._run(self._was_away), name=f"catching up of {self._shard.name}")

@@ -307,6 +307,8 @@ class Coordinator:
     async def deliver_old(self) -> None:
         """Have the participants apply what is committed, and erase the notes that nobody needs any more."""
         ids = [id for id in self._undelivered if id not in self._running]
+        if not ids:
+            return
         await asyncio.gather(*(self._deliver(id) for id in ids if self._undelivered[id].participants))
         delivered = [id for id in ids if not self._undelivered[id].participants][: limits.BATCH_COMMANDS_MAX]
         if not delivered:

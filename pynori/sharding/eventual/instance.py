@@ -118,12 +118,12 @@ class EventualShard(ShardInstance):
         return not (self.intents or self.copies or self._work) and self.coordinator.is_settled
 
     def admit(self) -> None:
-        super().admit()
+        ShardInstance.admit(self)  # Every request comes here, and `super` would cost more than all the checks.
         if self._succession.awaited:
             raise ShardMoved(
                 f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
             )
-        if not (self._succession.is_due or self.catch_up.stand_in.deferring_nodes):
+        if self._succession.moving_node and not (self._succession.is_due or self.catch_up.stand_in.deferring_nodes):
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
     @property
@@ -136,6 +136,8 @@ class EventualShard(ShardInstance):
 
     def admit_as_preferred(self) -> None:
         """Raise ShardMoved unless this instance is the preferred one, and has caught up."""
+        if self.catch_up.is_sole:
+            return
         if not self.is_preferred:
             raise ShardMoved(f"another node than {self._own.node} serves {self.shard.title}")
         self.catch_up.admit()
@@ -180,7 +182,8 @@ class EventualShard(ShardInstance):
     async def look(self) -> None:
         """Finish the batches that a failure has interrupted. Call it a few times per second."""
         self.catch_up.look()
-        await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
+        if self.intents or self.copies:
+            await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
         with suppress(PynoriError):
             await self.coordinator.deliver_old()
 

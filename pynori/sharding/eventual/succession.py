@@ -38,7 +38,7 @@ class Succession:
         self._database = database
         self._shards = shards
         self._departures = departures
-        self._moving_node = ""  # the node of the first Member, while that is about to move away
+        self.moving_node = ""  # the node of the first Member, while that is about to move away
         self._moved_node = ""  # the node that was last waited for, while it is still in the group
         self._has_one_copy = False
         self._waiting: asyncio.Task[None] | None = None
@@ -46,7 +46,7 @@ class Succession:
     @property
     def is_due(self) -> bool:
         """Whether this instance may serve: no first Member is about to move away, and none has writes outstanding."""
-        return not self.awaited and not (self._moving_node and self._is_waited_for(self._moving_node))
+        return not self.awaited and not (self.moving_node and self._is_waited_for(self.moving_node))
 
     def _is_waited_for(self, node: str) -> bool:
         """Return whether it is worth waiting for a node: it can be reached, or the shard has one copy."""
@@ -54,11 +54,11 @@ class Succession:
 
     def follow(self, shard: Shard) -> None:
         """Adopt the shard's present topology, and start to wait for the former first Member if it has been retired."""
-        previous = self._moving_node
+        previous = self.moving_node
         first = shard.members[0]
         own_tag = self._shards.network.node_tag
         self._has_one_copy = shard.has_one_copy
-        self._moving_node = first if first in shard.topology.moves and first != own_tag else ""
+        self.moving_node = first if first in shard.topology.moves and first != own_tag else ""
         retired = [tag for tag in shard.topology.rehabs if shard.topology.is_retired(tag)]
         if self._moved_node not in retired:
             self._moved_node = ""

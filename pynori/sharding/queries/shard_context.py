@@ -58,10 +58,8 @@ def context_ids(request: QueryRequest) -> tuple[str, ...]:
 
 
 def _ids_in(context: _Context | list[str] | str) -> tuple[str, ...]:
-    if isinstance(context, str):
-        return (context,)
-    if isinstance(context, list):
-        return tuple(context)
+    if not isinstance(context, _Context):
+        return (context,) if isinstance(context, str) else tuple(context)
     if context.prefixes:  # No prefix is tied to a shard, so its documents may be in any of them.
         return ()
     return tuple(context.document_ids or ())
