@@ -17,8 +17,8 @@ from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.http.handlers.checked_batches import _CheckedBatch
-from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.databases.files import DatabaseFiles
+from pynori.server.strong.recovery import StrongRecovery
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
