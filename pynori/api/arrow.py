@@ -212,7 +212,7 @@ def _unless_endless(kind: Any, values: list[Any]) -> Any:
     """
     if any(value is not None for value in values) or (shape := shapes.shape_of(shapes.sole(kind))) is None:
         return kind
-    return Any if any(shape.of in shapes.types_within(field.kind) for field in shape.fields) else kind
+    return Any if any(shape.kind in shapes.types_within(field.kind) for field in shape.fields) else kind
 
 
 def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:

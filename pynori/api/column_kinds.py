@@ -47,12 +47,12 @@ def _hashable(kind: Any) -> Any:
 
 def kinds_within(kind: Any) -> Iterator[Any]:
     """As `shapes.types_within`, but with the fields of subclasses."""
-    seen: set[type] = set()
+    seen: set[shapes.Shape] = set()
     pending = [kind]
     while pending:
         for inner in shapes.types_within(pending.pop(), seen):
             yield inner
-            pending += [shape.of for shape in family_of(inner) if shape.of not in seen]
+            pending += [shape.kind for shape in family_of(inner) if shape not in seen]
 
 
 def may_have_decimals(kind: Any) -> bool:

@@ -885,7 +885,7 @@ def field_loader(field: FieldShape) -> codec.Loader:
 @lru_cache(shapes.CLASSES_CACHED)
 def _has_factory(shape: Shape) -> bool:
     """Whether a field at any depth has a default that may differ between objects. No factory is called for this."""
-    nested = filter(None, map(shape_of, shapes.types_within(shape.of)))
+    nested = filter(None, map(shape_of, shapes.types_within(shape.kind)))
     factories = (inner.factory_of(field) for inner in nested for field in inner.fields)
     return any(factory not in (None, list, dict, set, frozenset, tuple) for factory in factories)
 

@@ -79,6 +79,8 @@ class WrittenForms:
             return self._of_unmarked(text)
         if mark[1] not in self._by_mark:
             shape = sole_shape_marked(self._model.shapes, mark[1].decode())
+            if shape is not None and shapes.shape_as_declared(self._model.shapes, shape) is not shape:
+                shape = None  # A model cannot take type arguments.
             self._by_mark[mark[1]] = None if shape is None else WrittenForms(model_of(shape.of))
         forms = self._by_mark[mark[1]]
         written = None if forms is None else forms._of_unmarked(b"{" + text[mark.end() :])

@@ -35,15 +35,17 @@ import msgspec
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
 from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_like_default
-from pynori.api.mapping.contents import bound_shape, content_of, is_named_tuple, shapes_within
+from pynori.api.mapping.contents import content_of, is_named_tuple, shapes_within
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
-from pynori.api.mapping.history import has_declared_mark
+from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.layouts import layout_of
 from pynori.api.mapping.marks import CLASS as CLASS
 from pynori.api.mapping.marks import mark_to_store, marks_in_root, shape_marked, sole_shape_marked
 from pynori.api.mapping.microseconds import keep_seconds
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
+from pynori.api.mapping.type_variables import bases_of
 from pynori.api.mapping.unions import AmbiguousObject, choose_member, count_known, has_untagged_union, is_guessed
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
@@ -104,6 +106,8 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
         for option, dumper in other_dumpers:
             if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
                 return dumper(value)
+        if records and (own := _shape_of_object(value)) is not None:
+            return _dump_foreign(records, own, value)
         if not records or (shape := _shape_meant(records, value)) is None:
             return value
         return _if_marked(value, codec_of(shape).dump_data(value))
@@ -113,11 +117,40 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
 
 def _codecs_for(options: list[Any]) -> Callable[[Shape], RecordCodec]:
     """Return a function that finds the codec of a class, with the type arguments that a union gives it."""
-    origins = list(map(origin_of, options))
-    kinds = {
-        origin_of(option): option for option in options if shape_of(option) and origins.count(origin_of(option)) == 1
-    }
-    return cache(lambda shape: _record_codec(bound_shape(kinds.get(shape.of, shape.of))))
+    records = _record_shapes(options)
+    return cache(lambda shape: _record_codec(shapes.shape_as_declared(records, shape)))
+
+
+def _shape_of_object(value: Any) -> Shape | None:
+    """Return the shape of a record with named fields, or None for any other value."""
+    with suppress(NameError):  # `to_json` needs no annotations.
+        if not registered(type(value)) and content_of(type(value)) is None:
+            return shape_of(type(value))
+    return None
+
+
+def _dump_foreign(records: list[Shape], own: Shape, value: Any) -> Any:
+    """Prepare an object of another class for being read as one of `records`, so that the objects in it keep theirs.
+
+    The marks are those that the reader needs. Its own class may need none for the same object, or have unknown ones.
+    """
+    fields = {field.name: own.value_of(value, field) for field in own.fields if field.is_stored and not field.is_custom}
+    mark = marks_of(own.of)[0]
+    namesake = sole_shape_marked(records, mark)
+    target = namesake or _shape_meant(records, fields)
+    assert target is not None
+    codec = _record_codec(shapes.shape_as_declared(records, target))
+    if target.root is not None:
+        return codec.dump_data(value)
+    prepared: dict[str, Any] = {CLASS: mark} if namesake and [shape.of for shape in records] != [target.of] else {}
+    for name, part in fields.items():
+        with suppress(TypeError, NameError):  # Only its own library can write this field.
+            if layout_of(part) is None:
+                continue
+            text = to_json(codec.dump_data({name: part})[name])
+            if _CLASS_SUFFIX in text or _CLASS_SUFFIX in to_json(_record_codec(own).dump_data({name: part})):
+                prepared[name] = msgspec.Raw(text)
+    return _members(to_json(value)) | prepared if prepared else value
 
 
 def _shape_meant(records: list[Shape], value: Any) -> Shape | None:
@@ -155,11 +188,7 @@ def has_struct_tag(kind: type) -> bool:
 
 def needs_no_dumper(shape: Shape) -> bool:
     """Return whether `to_json` can take every object of exactly this class as it is."""
-    return (
-        not registered(shape.of)
-        and not has_declared_mark(shape.of)
-        and _record_codec(bound_shape(shape.of)).changes_nothing
-    )
+    return not registered(shape.of) and not has_declared_mark(shape.of) and _record_codec(shape).changes_nothing
 
 
 def _record_shapes(options: list[Any]) -> list[Shape]:
@@ -367,9 +396,16 @@ def _escapes_msgspec(kind: Any) -> bool:
     if is_named_tuple(kind):
         return any(shape.library == "pydantic" for shape in shapes_within(content_of(kind)))
     shape = shape_of(kind)
+    if shape is not None and shape.library == "typed dict" and _has_generic_base(shape.of):
+        return True
     return _needs_own_loader(kind) or (
         shape is not None and (shape.library == "pydantic" or _has_private_fields(shape))
     )
+
+
+def _has_generic_base(model: type) -> bool:
+    """Return whether a class gives type arguments to a base with fields. msgspec ignores those of a TypedDict."""
+    return any(get_args(base) or _has_generic_base(base) for base in bases_of(model) if shape_of(base))
 
 
 def _is_enum_literal(kind: Any) -> bool:
@@ -520,7 +556,7 @@ class RecordCodec:
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
         self._fields = {name: field for field in shape.fields for name in field.other_names} | shape.by_name
-        self._form = current_form_of(shape.of)
+        self._form = current_form_of(shape.kind)
         parent = shape if shape.library == "pydantic" else None
         fields = {field.name: field for field in ([shape.root] if shape.root else shape.fields)}
         codec_fields = [field for field in fields.values() if field.is_stored and not field.is_custom]

@@ -6,7 +6,7 @@ exact text. JSON that does not fit its annotation stays as it is, for the class 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, get_args
@@ -16,6 +16,7 @@ import msgspec
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping import shapes
 from pynori.api.mapping.contents import content_of, shapes_within
+from pynori.api.mapping.history import split_annotation
 from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
@@ -98,12 +99,12 @@ class CurrentForm:
             if shapes.is_sequence(kind):
                 current = [self._convert_value(shapes.item_of(kind, index), item) for index, item in enumerate(stored)]
         elif (shape := shape_of(kind)) is not None:
-            current = self._convert_record(shape, get_args(shapes.bare(kind)), stored)
+            current = self._convert_record(shape, stored)
         elif shapes.is_mapping(kind):
             current = {key: self._convert_value(shapes.item_of(kind), item) for key, item in stored.items()}
         return text if current == stored else msgspec.Raw(to_json(current))
 
-    def _convert_record(self, shape: Shape, type_arguments: Sequence[Any], stored: Members) -> Members:
+    def _convert_record(self, shape: Shape, stored: Members) -> Members:
         members = dict(stored)
         for field in shape.renamed:
             source = next((name for name in field.read_names if name in stored), field.name)
@@ -112,10 +113,9 @@ class CurrentForm:
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
                 members.pop(name, None)
-        bindings = dict(zip(getattr(shape.of, "__parameters__", ()), type_arguments, strict=False))
         for field in shape.fields:
             if field.name in members:
-                members[field.name] = self._convert_value(shapes.bind(field.kind, bindings), members[field.name])
+                members[field.name] = self._convert_value(field.kind, members[field.name])
         return members
 
     def _option_for(self, kind: Any, text: msgspec.Raw) -> Any:
@@ -129,12 +129,12 @@ class CurrentForm:
             and str(decode(members[CLASS])) not in marks_in_root(records)
         ):
             with suppress(ValueError):
-                return shape_marked(records, decode(members[CLASS]), members).of
+                return shapes.shape_as_declared(records, shape_marked(records, decode(members[CLASS]), members)).kind
         if len(options) == 1:
             return options[0]
         for shape in records:
             if (tag := tag_of(shape)) and tag[0] in members and decode(members[tag[0]]) == tag[1]:
-                return shape.of
+                return shape.kind
         fitting = (option for option in options if self._fits(option, bytes(text)))
         candidates = [next(fitting, Any)]
         if shape_of(candidates[0]) is None:
@@ -159,6 +159,14 @@ def report_missed_name(kind: Any, message: str) -> None:
     warn_caller(message)
 
 
+def _has_formerly(kind: Any) -> bool:
+    """Return whether any part of an annotation declares former names, also behind an alias."""
+    parts = [kind]
+    for part in parts:
+        parts += [inner for inner in get_args(shapes.bare(part)) if inner not in parts]
+    return any(split_annotation(part)[1] for part in parts)
+
+
 def _move(members: Members, source: str, target: str) -> None:
     if source in members:
         members[target] = members.pop(source)
@@ -169,7 +177,7 @@ def _validate(shape: Shape) -> None:
     """Raise TypeError if the former names of a class do not say which field a property belongs to."""
     for field in shape.fields:
         title = f"{shape.of.__name__}.{field.attribute}"
-        if "Formerly(" in repr(field.kind):
+        if _has_formerly(field.kind):
             raise TypeError(f"Formerly() must annotate the whole field {title}, as in Annotated[list[int], ...]")
         if not field.former_names or field in shape.renamed:
             continue

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from itertools import islice, product
 from types import UnionType
 from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin
 
+from pynori.api.mapping.type_variables import expand
 from pynori.errors import InvalidArgument
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
 Class = TypeVar("Class", bound=type)
 _MARKS: Final = "__pynori_marks__"
+_GENERIC_MARKS_MAX = 1_024  # The marks of the arguments of a generic class multiply.
 marked_classes: SharedWeakSet[type] = SharedWeakSet()
 
 
@@ -26,6 +31,10 @@ class Formerly:
     def __init__(self, *names: str) -> None:
         if not names or not all(isinstance(name, str) and name[:1] not in ("", "@") for name in names):
             raise InvalidArgument(f"Formerly() expects names that do not begin with '@', got {names!r:.60}")
+        if any("." in name for name in names):
+            raise InvalidArgument(
+                f"Formerly() expects names without '.', got {names!r:.60}. Move the value with a migration."
+            )
         self._names = names
 
     def __repr__(self) -> str:
@@ -56,7 +65,25 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
 
 def marks_of(kind: type) -> tuple[str, ...]:
     """Return the mark that a class stores, followed by its former marks."""
-    return vars(kind).get(_MARKS) or (kind.__name__,)
+    return vars(kind).get(_MARKS) or (_marks_of_generic(kind) if "[" in kind.__name__ else (kind.__name__,))
+
+
+@lru_cache
+def _marks_of_generic(kind: type) -> tuple[str, ...]:
+    """Return the name of a class such as pydantic's `Box[Card]`, with marks in place of the names in it."""
+    marks = {part.__name__: marks_of(part) for part in _parts_of(kind) if has_declared_mark(part)}
+    choices = [(*marks.get(word.rpartition(".")[2], ()), word) for word in re.split(r"([][, |])", kind.__name__)]
+    spellings = islice(map("".join, product(*choices)), _GENERIC_MARKS_MAX)
+    return tuple(dict.fromkeys((*spellings, kind.__name__)))
+
+
+def _parts_of(kind: Any) -> Iterator[type]:
+    """Yield the classes that an annotation names."""
+    generic = getattr(kind, "__pydantic_generic_metadata__", {})
+    if isinstance(kind, type):
+        yield generic.get("origin") or kind
+    for argument in get_args(kind) or generic.get("args", ()):
+        yield from _parts_of(argument)
 
 
 def has_declared_mark(kind: type) -> bool:
@@ -78,8 +105,8 @@ def split_notes(notes: Iterable[Any]) -> tuple[list[Any], tuple[str, ...]]:
 def split_annotation(kind: Any) -> tuple[Any, tuple[str, ...]]:
     """Return the annotation of a field without `Formerly`, and the former names."""
     origin: Any = Union if get_origin(kind) is UnionType else get_origin(kind)
-    if type(kind).__name__ == "TypeAliasType":
-        inner, names = split_annotation(kind.__value__)
+    if (definition := expand(kind)) is not kind:
+        inner, names = split_annotation(definition)
         return inner if names else kind, names
     if origin is Annotated:
         inner, inner_names = split_annotation(get_args(kind)[0])

@@ -59,7 +59,7 @@ class _Deriver:
 
     def __init__(self) -> None:
         self.definitions: dict[str, JsonSchema] = {}
-        self._names: dict[type, str] = {}
+        self._names: dict[Shape, str] = {}
 
     def of_class(self, shape: Shape, id_attribute: str | None = None) -> JsonSchema:
         """Return the schema of a class with its subclasses.
@@ -143,14 +143,14 @@ class _Deriver:
 
     def _reference(self, shape: Shape) -> JsonSchema:
         """Return a `$ref` to a nested class, and add its schema to `$defs` if it is not there yet."""
-        if shape.of not in self._names:
+        if shape not in self._names:
             name = re.sub(r"\W", "_", shape.of.__name__, flags=re.ASCII)
             if name in self.definitions:
                 name = f"{name}-{len(self.definitions)}"
-            self._names[shape.of] = name
+            self._names[shape] = name
             self.definitions[name] = {}  # Reserve the name first, since the class may contain itself.
             self.definitions[name] = self.of_class(shape)
-        return {"$ref": f"#/$defs/{self._names[shape.of]}"}
+        return {"$ref": f"#/$defs/{self._names[shape]}"}
 
 
 def _under_first_name(field: FieldShape, schema: JsonSchema, is_required: bool) -> JsonSchema:

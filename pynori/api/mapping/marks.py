@@ -71,10 +71,10 @@ def _rivals(declared: Sequence[Shape], mark: Any) -> list[Shape]:
     waiting: list[type] = []
     newer_classes: list[type] = []
     for base in dict.fromkeys(declared):  # A union may have one generic class with different arguments.
-        if mark in marks_of(base.of):
-            rivals.append(base)
-        else:
+        if mark not in marks_of(base.of):
             waiting += base.of.__subclasses__()
+        elif (shape := shape_of(base.of)) is not None and shape not in rivals:  # A mark has no type arguments.
+            rivals.append(shape)
     while waiting:
         subclass = waiting.pop()
         waiting += subclass.__subclasses__()
@@ -114,7 +114,8 @@ def _is_bound(shape: Shape) -> bool:
 def _coexist(declared: Sequence[Shape], rivals: Sequence[Shape]) -> bool:
     """Return whether several rivals are evidently in use, unlike the classes that a function has left behind."""
     modules = {shape.of.__module__ for shape in rivals}
-    return len(modules) > 1 or sum(shape in declared or _is_bound(shape) for shape in rivals) > 1
+    classes = {shape.of for shape in declared}
+    return len(modules) > 1 or sum(shape.of in classes or _is_bound(shape) for shape in rivals) > 1
 
 
 def _knows(shape: Shape, names: Collection[str]) -> bool:

@@ -102,7 +102,7 @@ def _keeps_order(root: Shape) -> bool:
     """Return whether a class certainly keeps the order of all lists: it has no set at any depth, and no code that sees
     a list.
     """
-    for shape in filter(None, map(shape_of, types_within(root.of))):
+    for shape in filter(None, map(shape_of, types_within(root.kind))):
         if not shape.fields and not shape.is_passive:  # a root model of pydantic
             return False
         for field in shape.fields:

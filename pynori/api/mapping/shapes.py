@@ -5,6 +5,9 @@ fields. The rest of the API works with these, so that it rarely has to know the 
 
 A `kind` is a type annotation, such as `list[int] | None`. The functions in the second half of this module take
 annotations apart.
+
+**Invariant:** the kind of a field has no type variable. `Box[int]` and `Box[str]` have a shape each, in which the
+variables are resolved through the arguments, the bases and the bounds. No user of a shape resolves any.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import inspect
 import sys
 import typing
 from collections import Counter, abc, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from types import NoneType, UnionType
@@ -24,6 +27,7 @@ import msgspec
 
 from pynori.api.mapping.history import split_annotation, split_notes
 from pynori.api.mapping.naming_rules import with_derived_names
+from pynori.api.mapping.type_variables import bind, bind_field, bind_subclass, expand, is_alias
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
 from pynori.runtime.system.imports import loaded
@@ -58,14 +62,15 @@ class FieldShape(NamedTuple):
 
 
 class Shape:
-    """The fields of the class `of`.
+    """The fields of the class `of`. `kind` is that class with its type arguments, if it has any.
 
     The class is *passive* if creating an object runs none of its own code that could check, change or derive a field,
     such as a validator or `__post_init__`.
     """
 
-    def __init__(self, of: Any, library: Library, fields: list[FieldShape], is_passive: bool) -> None:
-        self.of = of
+    def __init__(self, kind: Any, library: Library, fields: list[FieldShape], is_passive: bool) -> None:
+        self.kind = kind
+        self.of: Any = get_origin(kind) or kind
         self.library = library
         self.fields = fields
         self.is_passive = is_passive
@@ -85,7 +90,7 @@ class Shape:
         if self.library == "typed dict":
             return
         for subclass in reversed(self.of.__subclasses__()):
-            if shape := shape_of(subclass):
+            if shape := shape_of(bind_subclass(subclass, self.kind)):
                 yield from shape.family()
 
     def factory_of(self, field: FieldShape) -> Any:
@@ -108,11 +113,41 @@ def shape_of(kind: Any) -> Shape | None:
     annotation.
     """
     origin: Any = origin_of(kind)
-    return _shape_of(origin) if isinstance(origin, type) else None
+    if not isinstance(origin, type):
+        return None
+    shape = _shape_of(origin)
+    if shape is None or kind is origin or not hasattr(origin, "__parameters__"):
+        return shape
+    kind = bare(kind)
+    return _generic_shape(_Generic(kind)) if get_origin(kind) is origin else shape
+
+
+def shape_as_declared(declared: Sequence[Shape], shape: Shape) -> Shape:
+    """Return the shape of a class with the type arguments that the members of a union give it, if they agree."""
+    bases = [base for base in declared if base.kind is not base.of and base.of in shape.of.__mro__]
+    versions = {base for base in bases if base.of is shape.of}
+    versions = versions or {member for base in bases for member in base.family() if member.of is shape.of}
+    return versions.pop() if len(versions) == 1 else shape
+
+
+@dataclasses.dataclass(frozen=True)
+class _Generic:
+    """A class with type arguments as the key of a cache. The arguments may have no hash."""
+
+    kind: Any
+
+    def __hash__(self) -> int:
+        return hash(get_origin(self.kind))
 
 
 @lru_cache(CLASSES_CACHED)
-def _shape_of(model: Any) -> Shape | None:
+def _generic_shape(generic: _Generic) -> Shape | None:
+    return _shape_of.__wrapped__(generic.kind)
+
+
+@lru_cache(CLASSES_CACHED)
+def _shape_of(owner: Any) -> Shape | None:
+    model: Any = get_origin(owner) or owner
     if is_pydantic(model):
         return _of_pydantic(model)
     is_passive = not hasattr(model, "__post_init__") and not hasattr(model, "__attrs_post_init__")
@@ -122,18 +157,19 @@ def _shape_of(model: Any) -> Shape | None:
                 model,
                 declared.name,
                 declared.encode_name,
-                declared.type,
+                bind(declared.type, {}),  # msgspec has applied the arguments.
                 _default(declared.default, declared.default_factory),
             )
-            for declared in msgspec.structs.fields(model)
+            for declared in msgspec.structs.fields(owner)
         ]
-        return Shape(model, "msgspec", fields, is_passive)
+        return Shape(owner, "msgspec", fields, is_passive)
     is_typed_dict = issubclass(model, dict) and hasattr(model, "__required_keys__")
     if not (is_typed_dict or hasattr(model, "__attrs_attrs__") or dataclasses.is_dataclass(model)):
         return None
     hints = typing.get_type_hints(model, localns={model.__name__: model}, include_extras=True)
+    hints = {name: bind_field(owner, name, kind) for name, kind in hints.items()}
     if is_typed_dict:
-        return Shape(model, "typed dict", [_field(model, name, name, kind, None) for name, kind in hints.items()], True)
+        return Shape(owner, "typed dict", [_field(model, name, name, kind, None) for name, kind in hints.items()], True)
     if dataclasses.is_dataclass(model):
         fields = [
             _field(
@@ -145,7 +181,7 @@ def _shape_of(model: Any) -> Shape | None:
             )
             for declared in dataclasses.fields(model)
         ]
-        return Shape(model, "dataclass", fields, is_passive)
+        return Shape(owner, "dataclass", fields, is_passive)
     fields = []
     for declared in model.__attrs_attrs__:
         factory = getattr(declared.default, "factory", None)
@@ -155,7 +191,7 @@ def _shape_of(model: Any) -> Shape | None:
             field = field._replace(is_constrained=True, converter=_converter_of(declared))
         fields.append(field)
     return Shape(
-        model, "attrs", fields, is_passive and not any(declared.validator for declared in model.__attrs_attrs__)
+        owner, "attrs", fields, is_passive and not any(declared.validator for declared in model.__attrs_attrs__)
     )
 
 
@@ -235,7 +271,7 @@ def _of_pydantic(model: Any) -> Shape:
     fields = []
     for attribute, info in model.model_fields.items():
         name = info.serialization_alias or attribute
-        kind, inner_names = split_annotation(info.annotation)
+        kind, inner_names = split_annotation(bind(info.annotation, {}, is_pydantic=True))
         notes, former_names = split_notes(info.metadata)
         has_default = not info.is_required() and not getattr(info, "default_factory_takes_validated_data", False)
         is_custom = any("Serializer" in type(part).__name__ for part in info.metadata)
@@ -281,32 +317,10 @@ def bare(kind: Any) -> Any:
         origin: Any = get_origin(kind)
         if origin in _WRAPPERS:
             kind = get_args(kind)[0]
-        elif hasattr(kind, "__supertype__"):
-            kind = kind.__supertype__
-        elif type(kind).__name__ == "TypeAliasType":
-            kind = kind.__value__
-        elif origin and _is_alias(origin) and not _has_alias(origin.__value__):  # A recursive one would have no end.
-            kind = bind(origin.__value__, dict(zip(origin.__type_params__, get_args(kind), strict=False)))
+        elif (definition := expand(kind)) is not kind:
+            kind = definition
         else:
             return Any if isinstance(kind, typing.TypeVar) or kind is object else unfrozen(kind)
-
-
-def _is_alias(kind: Any) -> bool:
-    return type(kind).__name__ == "TypeAliasType"
-
-
-def _has_alias(kind: Any) -> bool:
-    """Return whether an annotation contains an alias, or a string that may name one."""
-    is_string = isinstance(kind, str | typing.ForwardRef)
-    return is_string or _is_alias(get_origin(kind) or kind) or any(map(_has_alias, get_args(kind)))
-
-
-def bind(kind: Any, bindings: dict[Any, Any]) -> Any:
-    """Replace the type variables in an annotation."""
-    if isinstance(kind, typing.TypeVar):
-        return bindings.get(kind, Any)
-    variables = getattr(kind, "__parameters__", ()) if bindings and get_args(kind) else ()
-    return kind[tuple(bindings.get(variable, Any) for variable in variables)] if variables else kind
 
 
 def origin_of(kind: Any) -> Any:
@@ -317,7 +331,7 @@ def origin_of(kind: Any) -> Any:
     origin = get_origin(kind)
     if origin is None:
         return kind
-    return origin_of(origin) if _is_alias(origin) else origin
+    return origin_of(origin) if is_alias(origin) else origin
 
 
 def options_of(kind: Any) -> list[Any]:
@@ -384,14 +398,14 @@ def dtype_of(kind: Any) -> Any:
     return None
 
 
-def types_within(kind: Any, seen: set[type] | None = None) -> Iterator[Any]:
+def types_within(kind: Any, seen: set[Shape] | None = None) -> Iterator[Any]:
     """Yield a type, and recursively the types of everything that its values may contain."""
     seen = set() if seen is None else seen
     kind = bare(kind)
     yield kind
     inner = [] if get_origin(kind) is Literal or is_array(kind) else list(get_args(kind))
-    if (shape := shape_of(kind)) is not None and shape.of not in seen:
-        seen.add(shape.of)
+    if (shape := shape_of(kind)) is not None and shape not in seen:
+        seen.add(shape)
         inner += [field.kind for field in shape.fields if field.is_stored]
     for inner_kind in inner:
         yield from types_within(inner_kind, seen)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Annotated, Any, get_args, get_origin
 
-from pynori.api.mapping.contents import bound_shape, content_of
+from pynori.api.mapping.contents import content_of
 from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, bare, options_of, shape_of
+from pynori.api.mapping.type_variables import expand
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -35,8 +36,8 @@ def _choices_in(kind: Any) -> list[Any]:
         return [kind]
     if options_of(kind) == [kind]:
         return [kind]
-    if type(kind).__name__ == "TypeAliasType":
-        return _choices_in(kind.__value__)
+    if (definition := expand(kind)) is not kind:
+        return _choices_in(definition)
     return [choice for member in get_args(bare(kind)) for choice in _choices_in(member)]
 
 
@@ -50,8 +51,7 @@ def _has_function(notes: Sequence[Any]) -> bool:
 
 def _kinds_in(kind: Any) -> list[Any]:
     """Return the annotations of the values directly inside a value."""
-    if shape_of(kind) is not None:
-        shape = bound_shape(kind)
+    if (shape := shape_of(kind)) is not None:
         return [inner for field in ([shape.root] if shape.root else shape.fields) for inner in _kinds_of(shape, field)]
     if (content := content_of(kind)) is not None:
         return [content]

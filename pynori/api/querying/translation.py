@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
 from pynori.api.names import NAMES_CACHED
@@ -63,6 +64,7 @@ class Translated(NamedTuple):
     unknown: list[str]
     tests_renamed: bool = False  # `where` tests a field that has former names.
     probe: str = ""  # the result of `former_names_probe`
+    disputed: str = ""  # A path in `where` whose former names the classes read differently.
 
 
 def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> str:
@@ -72,6 +74,12 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
     translation = _translated(model, text)
     for message in translation.unknown:
         warn_caller(message, UnknownFieldWarning)
+    if translation.disputed:
+        report_missed_name(
+            model.kind,
+            f"RQL cannot follow the former names of '{translation.disputed}', because the classes of the collection "
+            "read them differently. Use field expressions.",
+        )
     if not (translation.gaps or translation.tests_renamed):
         return translation.text
     return _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
@@ -94,16 +102,18 @@ def _translated(model: Model[Any], text: str) -> Translated:
     tests = [] if renamed.where is None or tests_groups else list(_tests_in(renamed.where, is_exact=False))
     gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
     nodes = () if query.where is None or tests_groups else ast.walk(query.where)
-    tested = [path for path in map(tested_path, nodes) if path is not None and names.renames(path)]
+    paths = [path for path in map(tested_path, nodes) if path is not None]
+    tested = [path for path in paths if names.renames(path)]
+    disputed = next((path.text for path in paths if path not in tested and names.history(path)), "")
     missed = [
         condition
         for original, path in names.paths
-        if names.has_history(path) and not any(original is tested_one for tested_one in tested)
-        for condition in has_former_name(path, names.renames(path))
+        if not any(original is tested_one for tested_one in tested)
+        for condition in has_former_name(path, names.history(path))
     ]
     probe = format_query(ast.Query(query.source, where=reduce(lambda *pair: Or(pair), missed))) if missed else ""
     return Translated(
-        renamed, text if renamed == query else format_query(renamed), gaps, names.unknown, bool(tested), probe
+        renamed, text if renamed == query else format_query(renamed), gaps, names.unknown, bool(tested), probe, disputed
     )
 
 
@@ -227,14 +237,43 @@ class _Names:
         self.paths.append((path, stored_path))
         return stored_path
 
-    def has_history(self, path: Path) -> bool:
-        return any(field and field.has_history for _, _, field in self._fields_along(path))
+    def history(self, path: Path) -> list[Rename]:
+        """Return the names under which any class reads the parts of a path, if one of them has been renamed."""
+        readers = [(index, field) for index, fields, _ in self._readers_along(path) for field in fields]
+        if not any(field.has_history for _, field in readers):
+            return []
+        return list(dict.fromkeys((index, field.read_names) for index, field in readers if field.read_names[1:]))
 
     def renames(self, path: Path) -> list[Rename]:
-        """Return the parts of a path that documents may have under several names."""
-        return [
-            (index, field.read_names) for index, _, field in self._fields_along(path) if field and field.read_names[1:]
-        ]
+        """Return the parts of a path that documents may have under several names, unless the classes disagree."""
+        renames = []
+        for index, fields, family in self._readers_along(path):
+            names = max((field.read_names for field in fields), key=len)
+            if not names[1:]:
+                continue
+            others = (field for shape in family if fields[0].name not in shape.by_name for field in shape.fields)
+            is_taken = any(name in names for field in others for name in (field.name, *field.other_names))
+            if is_taken or any(field.read_names != names for field in fields):
+                return []
+            renames.append((index, names))
+        return renames
+
+    def _readers_along(self, path: Path) -> Iterator[tuple[int, list[FieldShape], list[Shape]]]:
+        """For each part of a path, yield its position, its field in each class, and all classes that may be there."""
+        first = len(path.parts) - len(path.without(self._query.source.alias).parts)
+        if not first and path.parts[0] in self._query_aliases:
+            return
+        kinds = [self._kind]
+        for index in range(first, len(path.parts)):
+            name, bracket, _ = path.parts[index].partition("[")
+            options = (option for kind in kinds for option in shapes.options_of(kind))
+            family = [shape for base in filter(None, map(shapes.shape_of, options)) for shape in base.family()]
+            fields = [shape.by_name[name] for shape in family if name in shape.by_name]
+            fields = fields or [shape.by_attribute[name] for shape in family if name in shape.by_attribute]
+            if not fields:
+                return
+            yield index, fields, family
+            kinds = [shapes.item_of(shapes.sole(field.kind)) if bracket else field.kind for field in fields]
 
     def _fields_along(self, path: Path) -> Iterator[tuple[int, list[Shape], FieldShape | None]]:
         """Walk a path for as far as classes describe it.
