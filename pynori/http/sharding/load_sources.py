@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -51,24 +51,55 @@ class LatestDocuments:
         return all(await together(confirmations))
 
 
-class DocumentsAtCut:
-    """Reads the snapshots of a cut, which no write can outdate. It must be closed."""
+class HeldDocuments:
+    """Reads one snapshot of each shard, so it can be confirmed before it is read. It must be closed."""
 
     def __init__(self, shards: Shards, shard_map: ShardMap) -> None:
         self.map = shard_map
         self._shards = shards
-        self._held: dict[int, tuple[Instance, Streamed]] = {}  # by the number of the shard
+        self._leases: list[Streamed] = []
+        self._snapshots: dict[int, tuple[Instance, bytes]] = {}  # by the number of the shard
+        self._versions: dict[int, tuple[str, int]] = {}  # the instance's id and etag, for those outside the cut
+        self._cut_numbers: set[int] = set()
+        self._raft_index = 0
 
-    async def open(self, server: Server, members: list[Shard]) -> None:
-        """Take the snapshots of some shards, which are given in the order of the map."""
+    async def take_cut(self, server: Server, numbers: set[int]) -> None:
+        """Take the snapshots of some shards together. Any other is taken when it is first needed."""
+        members = [shard for shard in self.map.shards if shard.number in numbers]
         cut = Cut(self._shards, members, partial(latest_index, server.databases, server.state))
-        streams = await cut.open_streams(isolation.HOLD_CUT_CALL, lambda shard: ())
-        for shard, stream in zip(members, streams, strict=True):
-            self._held[shard.number] = (cut.instances[shard.number], stream)
+        self._leases = await cut.open_streams(isolation.HOLD_CUT_CALL, lambda shard: ())
+        self._cut_numbers = set(numbers)
+        for shard, lease in zip(members, self._leases, strict=True):
+            self._snapshots[shard.number] = (cut.instances[shard.number], lease.value)
 
-    def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
-        instance, stream = self._held[shard.number]
-        return self._shards.network.send(instance, isolation.FETCH_AT_CUT_CALL, (stream.value, ids))
+    async def _hold(self, shard: Shard) -> None:
+        if shard.number in self._snapshots:
+            return
+        send = self._shards.network.send
+        instance, lease = await self._shards.reach(shard, lambda to: send(to, isolation.HOLD_CALL, ()), writes=False)
+        self._leases.append(lease)
+        snapshot_id, instance_id, etag, raft_index = lease.value
+        self._snapshots[shard.number] = (instance, snapshot_id)
+        self._versions[shard.number] = (instance_id, etag)
+        self._raft_index = max(self._raft_index, raft_index)
+
+    async def fetch(self, shard: Shard, ids: list[str]) -> Any:
+        await self._hold(shard)
+        instance, snapshot_id = self._snapshots[shard.number]
+        return await self._shards.network.send(instance, isolation.FETCH_HELD_CALL, (snapshot_id, ids))
+
+    async def confirm(self, wanted: Sequence[tuple[Shard, list[str]]]) -> bool:
+        """Return whether the snapshots have all of each batch or none of it, as far as some ids are concerned."""
+        if self._cut_numbers:
+            return all(shard.number in self._cut_numbers for shard, _ in wanted)
+        await together(self._hold(shard) for shard, _ in wanted)
+        if len(wanted) == 1 and not self.map.is_strong:  # A strong shard has yet to wait for its locks.
+            return True
+        confirmations = (
+            self._shards.call(shard, isolation.CONFIRM_FETCH_CALL, ids, *self._versions[shard.number], self._raft_index)
+            for shard, ids in wanted
+        )
+        return all(await together(confirmations))
 
     async def aclose(self) -> None:
-        await close_streams([stream for _, stream in self._held.values()])
+        await close_streams(self._leases)

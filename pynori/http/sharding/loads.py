@@ -5,13 +5,13 @@ fetches the documents in the order of the request. It notes the ids, change vect
 include paths, and then fetches those too.
 
 **Invariant:** the documents of a response have all of a batch, or none of it. A load is confirmed before it is sent.
-One that is too large to wait for that, or that writes keep outdating, reads the snapshots of a cut.
+One that is too large to wait for that, or that writes keep outdating, reads snapshots that the shards hold.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import aclosing, closing
+from contextlib import AsyncExitStack, aclosing, closing
 from functools import partial
 from typing import Any, Final
 from urllib.parse import urlencode
@@ -38,7 +38,7 @@ from pynori.http.core.response import (
 )
 from pynori.http.core.stream import read_ahead
 from pynori.http.handlers import compare_exchange, documents
-from pynori.http.sharding.load_sources import DocumentsAtCut, LatestDocuments
+from pynori.http.sharding.load_sources import HeldDocuments, LatestDocuments
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.queries.json_text import fields_of
 from pynori.queries.results.includes import ids_at
@@ -50,7 +50,7 @@ from pynori.sharding.shards import together
 
 REVISIONS_CALL: Final = "included revisions"
 ONE_MISSING: Final = b'{"Results":[null],'
-_ATTEMPTS_BEFORE_CUT: Final = 4  # A cut briefly holds up the batches over several shards.
+_ATTEMPTS_BEFORE_SNAPSHOTS: Final = 3
 # Query keys that the orchestrator handles itself. The others are passed on to the documents' shards.
 _NOT_FOR_SHARDS: Final = ("id", "include", "cmpxchg", "revisions", "metadataonly")
 
@@ -70,7 +70,7 @@ async def _load_from_shards(orchestrator: Orchestrator, ids: list[str]) -> Answe
     if not _is_isolated(orchestrator):
         loading = _Load(orchestrator, ids, None)
         return await loading.respond(loading.pieces())
-    for _ in range(_ATTEMPTS_BEFORE_CUT):
+    for _ in range(_ATTEMPTS_BEFORE_SNAPSHOTS):
         latest = LatestDocuments(orchestrator.shards, orchestrator.map)
         loading = _Load(orchestrator, ids, latest)
         answer = await loading.respond(loading.pieces())
@@ -79,9 +79,29 @@ async def _load_from_shards(orchestrator: Orchestrator, ids: list[str]) -> Answe
             break
         if await latest.confirm():
             return answer
-    at_cut = DocumentsAtCut(orchestrator.shards, orchestrator.map)
-    loading = _Load(orchestrator, ids, at_cut)
-    return await loading.respond(loading.pieces_at(at_cut))
+    held = await _hold_snapshots(orchestrator, ids)
+    loading = _Load(orchestrator, ids, held)
+    return await loading.respond(loading.pieces_from(held))
+
+
+async def _hold_snapshots(orchestrator: Orchestrator, ids: list[str]) -> HeldDocuments:
+    """Return confirmed snapshots for a load, of only the shards that it needs.
+
+    A cut waits for all batches of its shards, so the first attempt takes none. Each further one adds shards to it.
+    """
+    cut_numbers: set[int] = set()
+    while True:
+        async with AsyncExitStack() as cleanup:
+            held = HeldDocuments(orchestrator.shards, orchestrator.map)
+            cleanup.push_async_callback(held.aclose)
+            if cut_numbers:
+                await held.take_cut(orchestrator.request.server, cut_numbers)
+            included_ids = await _Load(orchestrator, ids, held).find_included_ids()
+            wanted = orchestrator.by_shard([*ids, *included_ids])
+            if await held.confirm(wanted):
+                cleanup.pop_all()
+                return held
+        cut_numbers.update(shard.number for shard, _ in wanted)
 
 
 def _is_isolated(orchestrator: Orchestrator) -> bool:
@@ -121,14 +141,19 @@ class _Load:
             return answer
         return tagged_response(self._request, answer.body, f"{xxh3_64_of(answer.body):016x}")
 
-    async def pieces_at(self, at_cut: DocumentsAtCut) -> AsyncIterator[bytes]:
-        """Yield `pieces` while the shards that they may need hold their snapshots."""
-        shards = list(at_cut.map.shards)
+    async def find_included_ids(self) -> list[str]:
+        """Read the requested documents only to return the ids that they include."""
         if not self._include_paths:
-            numbers = {shard.number for shard, _ in self._orchestrator.by_shard(self._ids)}
-            shards = [shard for shard in shards if shard.number in numbers]
-        await at_cut.open(self._request.server, shards)
-        async with aclosing(at_cut), aclosing(self.pieces()) as pieces:
+            return []
+        async with aclosing(fetched_in_order(self._orchestrator.shards, self._ids, source=self._source)) as in_order:
+            async for fetched in in_order:
+                if isinstance(fetched, ForeignDocument):
+                    await self._result(fetched)
+        return [key.decode() for key in self._included]
+
+    async def pieces_from(self, held: HeldDocuments) -> AsyncIterator[bytes]:
+        """Yield `pieces`, and then release the snapshots."""
+        async with aclosing(held), aclosing(self.pieces()) as pieces:
             async for piece in pieces:
                 yield piece
 

@@ -33,7 +33,8 @@ CONFIRM_SURVEY_CALL: Final = "confirm survey"
 FETCH_CALL: Final = "fetch with etag"
 CONFIRM_FETCH_CALL: Final = "confirm fetch"
 HOLD_CUT_CALL: Final = "hold cut"
-FETCH_AT_CUT_CALL: Final = "fetch at cut"
+HOLD_CALL: Final = "hold documents"
+FETCH_HELD_CALL: Final = "fetch held"
 _CATCH_UP_S_MAX: Final = 1.0  # A cluster-wide transaction may be waiting for the locks of the very caller.
 
 
@@ -51,7 +52,8 @@ class Isolation:
         calls.register(FETCH_CALL, self.fetch)
         calls.register(CONFIRM_FETCH_CALL, self.confirm_fetch)
         calls.register(HOLD_CUT_CALL, self.hold_cut, takes_input=True)
-        calls.register(FETCH_AT_CUT_CALL, self.fetch_at_cut, Needs.OPEN)
+        calls.register(HOLD_CALL, self.hold_documents)
+        calls.register(FETCH_HELD_CALL, self.fetch_held, Needs.OPEN)
 
     # ---- transactions
 
@@ -125,7 +127,18 @@ class Isolation:
             raise
         return Streamed(id, Lease(partial(self._release, id)))
 
-    async def fetch_at_cut(self, opened: OpenDatabase, id: bytes, ids: list[str]) -> list[Fetched]:
+    @with_our_errors
+    def hold_documents(self, opened: OpenDatabase) -> Streamed:
+        """Take a snapshot at once, and return its id and the arguments for `confirm_fetch`, with a lease on it."""
+        id = self._rand.random_bytes(16)
+        database = opened.database
+        snapshot = database.snapshot()
+        self._snapshots[id] = (database, snapshot)
+        lease = Lease(partial(self._release, id))
+        _, _, etag = snapshot.counts()
+        return Streamed((id, database.id, etag, self._applied_index(opened)), lease)
+
+    async def fetch_held(self, opened: OpenDatabase, id: bytes, ids: list[str]) -> list[Fetched]:
         if id not in self._snapshots:
             raise DatabaseClosed("the connection on which the load began has ended")
         database, held = self._snapshots[id]
