@@ -180,9 +180,9 @@ def work_for(database: Database, request: QueryRequest, threads: QueryThreads | 
     return deletion(database, collection)
 
 
-def may_have_written(work: Work) -> bool:
-    """Return whether a Work may have committed a transaction before the one that was refused."""
-    return not isinstance(work, _Patching) or work.processed > 0
+def patched_so_far(work: Work) -> tuple[int, list[dict[str, Any]]] | None:
+    """Return how many ids a patch has finished in its failed first batch, with their entries. A deletion has None."""
+    return (work.processed, work.take_entries()) if isinstance(work, _Patching) else None
 
 
 def deletion(database: Database, collection: str | None = None) -> Work:
@@ -276,21 +276,26 @@ class _Patching:
         self._ahead: PatchedPart | None = None  # the next part, if it was prepared during the last write
         self.following: list[str] = []
         self.processed = 0
+        self._results: list[object] = []  # of the committed transactions of the present batch
         self._transaction_size = BY_QUERY_BATCH  # How many patches `_one_by_one` puts into a transaction.
 
     def __call__(self, ids: list[str]) -> Awaitable[list[dict[str, Any]]]:
         return self._work(ids, jobs.current())
 
     async def _work(self, ids: list[str], job: jobs.Job | None) -> list[dict[str, Any]]:
-        results: list[object] = []
         try:
             while ids:
                 part = self._ahead or await self._prepare(ids, job)
                 self._ahead = None
                 ids = ids[len(part.ids) :]
-                results += await self._write(part, ids or self.following, job)
+                await self._write(part, ids or self.following, job)
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the update clause contains an invalid script: {error}") from error
+        return self.take_entries()
+
+    def take_entries(self) -> list[dict[str, Any]]:
+        results = self._results
+        self._results = []
         kind = DETAILS_CLASS.format("Patch")
         return [
             {"$type": kind, "Id": result.id, "ChangeVector": result.change_vector or None, "Status": result.status}
@@ -303,7 +308,7 @@ class _Patching:
         prepare = partial((job or jobs.Job()).step, partial(self._mass.prepare, ids))
         return await self._threads.run(prepare, job) if self._threads else PatchedPart(ids)
 
-    async def _write(self, part: PatchedPart, following: list[str], job: jobs.Job | None) -> Sequence[object]:
+    async def _write(self, part: PatchedPart, following: list[str], job: jobs.Job | None) -> None:
         """Write a prepared part, and meanwhile prepare the `following` ids.
 
         Fall back to single patches on a conflict.
@@ -321,26 +326,27 @@ class _Patching:
             with suppress(Conflict, LimitExceeded):  # another write came between, or the commit is too large
                 written = writing.result()
                 self.processed += len(part.ids)
-                return part.results(written) if self._details else ()
-        return await self._one_by_one(part.ids, job)
+                self._results += part.results(written) if self._details else ()
+                return
+        await self._one_by_one(part.ids, job)
 
-    async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> Sequence[object]:
+    async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> None:
         """Patch documents with one command each, in transactions that are as large as possible.
 
         A transaction shrinks if it exceeds a limit, or takes too long to get in between the writes of others.
         """
-        results: list[object] = []
-        while len(results) < len(ids):
-            part = ids[len(results) : len(results) + self._transaction_size]
+        start = 0
+        while start < len(ids):
+            part = ids[start : start + self._transaction_size]
             commands = [PatchCommand(id, self._script, collection=self._collection) for id in part]
             try:
-                results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
+                self._results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
             except (LimitExceeded, ConcurrencyError) as error:
                 if len(part) == 1:
                     raise
                 divisor = 2 if isinstance(error, LimitExceeded) else SHRINKING_AFTER_RACE
                 self._transaction_size = max(1, len(part) // divisor)
             else:
+                start += len(part)
                 self.processed += len(part)
                 self._transaction_size = min(2 * self._transaction_size, BY_QUERY_BATCH)
-        return results

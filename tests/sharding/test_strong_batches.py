@@ -4,7 +4,7 @@ Node B prefers the first shard and coordinates the batches. Node C prefers the s
 """
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from unittest import mock
 
 import pytest
@@ -13,12 +13,15 @@ from pynori_core.writer import encode_lock
 
 from pynori import limits
 from pynori.documents import receipts
-from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.patch import PatchCommand, PatchScript, PutCommand
 from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.http.handlers.checked_batches import _CheckedBatch
+from pynori.http.handlers.request_ids import with_all_results
+from pynori.queries import by_query
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.strong.recovery import StrongRecovery
+from pynori.sharding.inherited_receipts import find_here
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
 from pynori.sharding.strong.coordinator import Coordinator
@@ -331,6 +334,43 @@ def test_patches_outlast_a_switch_beside_one_with_a_request_id(cluster, accounts
     wait_for_successors(cluster, [1, 2, 3])
     assert list(map(type, patching.result())) == [list, ShardMoved]
     assert balances(db, payer) == [111]
+
+
+@pytest.mark.parametrize(("order", "details"), [("", "false"), ("order by id()", "true")])
+def test_a_patch_by_query_outlasts_a_switch_in_the_middle_of_its_batch(cluster, accounts, order, details):
+    db, payer, _ = accounts
+    ids = [f"{number}${payer}" for number in range(3)]
+    db.store({id: {"Balance": 0} for id in ids}, "Others")
+    query = f"from Others {order} update {{ this.Balance += counter(this, 'visits') || 10 }}"
+    with mock.patch.object(by_query, "BY_QUERY_BATCH", 1):
+        with stopping_before(cluster, Preparer, "_write_group") as first_released:
+            db.ask("PATCH", "/queries", {"Query": {"Query": query}}, details=details)
+        with stopping_before(cluster, Preparer, "_write_group") as second_released:
+            first_released.append(True)
+    assert sum(balances(db, *ids)) == 10
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=0)
+    advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
+    second_released.append(True)
+    wait_for_successors(cluster, [1, 2, 3])
+    assert balances(db, *ids) == [10, 10, 10]
+
+
+def test_the_requests_of_a_group_share_its_kept_results(cluster, accounts):
+    _, payer, payee = accounts
+    database = cluster.nodes[B].find(f"{NAME}$0").database
+
+    async def write_and_repeat(number):
+        name = receipts.NEVER_EXPIRED + b"%016d" % number
+        ids = [f"{number}${payer}", f"{number}${payee}"]
+        await database.prepare([*(PutCommand(id, b"{}", None) for id in ids), receipts.Receipt(name, 0)])
+        receipt = await with_all_results(database, name, find_here(database, name))
+        assert [result.id for result in receipts.results_in(receipt, 0, database.get)] == ids
+
+    writes = [cluster.nodes[B].run("write", write_and_repeat(number)) for number in range(50)]
+    advance_until(cluster, lambda: all(write.done() for write in writes))
+    assert [write.exception() for write in writes] == [None] * 50
+    with closing(database.snapshot()) as snapshot:
+        assert len(receipts.for_successors(snapshot, 0, limits.MIB)) < 50 * 1_000
 
 
 @pytest.mark.parametrize("otherwise", ["{}", "throw 'unpaid'"])

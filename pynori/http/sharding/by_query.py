@@ -2,7 +2,7 @@
 
 One instance runs the operation (`_Run`), and need not hold any of the documents. It reads the matching ids from the
 snapshots of one query. It sends each batch of ids to the shards that hold them at that time, which do the writes
-(`_Batches`). A shard that reports that it has moved has written none of its ids. They go to its successors, so no
+(`_Batches`). A shard that has moved says how many of its ids it has written. The others go to its successors, so no
 document is patched twice or missed.
 
 A patch with `order by` sends each whole batch to one shard, which runs the script on the documents in that order.
@@ -219,19 +219,24 @@ class _Run:
         self._operation.check_killed()
         shard_map = self._shards.map
         by_shard: dict[int, list[str]] = {}
+        rest = [id for id in ids if id not in done]
         if _keeps_order(self._request):
-            by_shard[shard_map.shard_of(ids[0]).number] = ids
+            by_shard[shard_map.shard_of(ids[0]).number] = rest
         else:
-            for id in ids:
-                if id not in done:
-                    by_shard.setdefault(shard_map.shard_of(id).number, []).append(id)
+            for id in rest:
+                by_shard.setdefault(shard_map.shard_of(id).number, []).append(id)
         wants_details = self._order.options.details
 
         async def process(shard: Shard, own_ids: list[str]) -> None:
             arguments = (self._token, self._order.request_json, own_ids, wants_details)
-            entries = await self._shards.call(shard, WORK_CALL, *arguments, writes=True)
+            result = await self._shards.call(shard, WORK_CALL, *arguments, writes=True)
+            is_whole = not isinstance(result, dict)
+            entries = result if is_whole else result["entries"]
+            done_ids = own_ids if is_whole else own_ids[: result["count"]]
             self._skipped_count += len(by_query.skipped_deletes(entries))
-            done.update(zip(own_ids, entries, strict=True) if wants_details else dict.fromkeys(own_ids))
+            done.update(zip(done_ids, entries, strict=True) if wants_details else dict.fromkeys(done_ids))
+            if not is_whole:
+                raise ShardMoved(f"{shard.title} has been replaced during a batch")
 
         calls = (process(shard_map.numbered(number), own_ids) for number, own_ids in by_shard.items())
         errors = [error for error in await asyncio.gather(*calls, return_exceptions=True) if error is not None]
@@ -248,7 +253,7 @@ class _Batches:
 
     async def write(
         self, opened: OpenDatabase, token: bytes, request_json: bytes, ids: list[str], wants_details: bool
-    ) -> Details:
+    ) -> Details | dict[str, Any]:
         request = decode_request(request_json)
         database = opened.database
         # An ordered batch may have documents of other shards, and the threads can prepare only this shard's.
@@ -259,10 +264,13 @@ class _Batches:
         try:
             entries = await job.step(partial(work, ids))
         except Unavailable as error:
-            if isinstance(error, ShardMoved) and not by_query.may_have_written(work):
+            patched = by_query.patched_so_far(work) if isinstance(error, ShardMoved) else None
+            if patched is None:  # Any may be written, so the ids must not go to another instance.
+                raise OperationFailed(error.message) from error
+            count, entries = patched
+            if not count:
                 raise
-            # Some may be written, so the ids must not go to another instance.
-            raise OperationFailed(error.message) from error
+            return {"count": count, "entries": entries if wants_details else []}
         finally:
             opened.shard.request_count -= 1
             del self._jobs[token, opened.name]

@@ -30,14 +30,19 @@ class Guide(msgspec.Struct, array_like=True, frozen=True):
     end: int  # the position of the client's receipt in the whole batch, which may have several requests
     own: list[int]  # the positions of the home's commands
     foreign: dict[str, list[int]]  # the same by the name of each other shard
+    first: bytes = b""  # If set, the guide of this name has the positions and the results instead.
 
 
 def add_guides(deciding: Batch, own: Batch, split: Split, id: bytes, timestamp: int) -> None:
     """Add a guide for each receipt in the home's part. In `deciding`, that part follows one other command."""
     foreign = {shard.name: positions for shard, positions in split.foreign.values()}
+    first = b""
     for own_position, name in list_receipts(own):
-        outline = msgspec.msgpack.encode(Guide(id, split.own[own_position], split.own, foreign))
-        receipts.Receipt(_guide_name(name), timestamp, count=len(deciding) - 1, outline=outline).add(deciding)
+        end = split.own[own_position]
+        guide = Guide(id, end, [], {}, first) if first else Guide(id, end, split.own, foreign)
+        count = 0 if first else len(deciding) - 1
+        receipts.Receipt(_guide_name(name), timestamp, count=count, outline=msgspec.msgpack.encode(guide)).add(deciding)
+        first = first or _guide_name(name)
 
 
 async def complete_receipt(database: Database, shards: Shards, name: bytes, receipt: bytes) -> bytes:
@@ -46,10 +51,12 @@ async def complete_receipt(database: Database, shards: Shards, name: bytes, rece
     stored_guide = find_here(database, _guide_name(name))
     if records or stored_guide is None:
         return receipt
-    _, outline, own_records = receipts.take_apart(stored_guide)
+    guide, own_records = _decode_guide(stored_guide)
+    wanted = range(guide.end - count, guide.end)
+    if guide.first and (stored_first := find_here(database, guide.first)) is not None:
+        guide, own_records = _decode_guide(stored_first)
     if not own_records:
         return receipt
-    guide = msgspec.msgpack.decode(outline, type=Guide)
     by_position = dict(zip(guide.own, own_records, strict=False))
     for group_name, positions in guide.foreign.items():
         part_records = await _ask_for_results(
@@ -58,8 +65,12 @@ async def complete_receipt(database: Database, shards: Shards, name: bytes, rece
         if part_records is None:
             return receipt
         by_position.update(zip(positions, part_records, strict=True))
-    wanted = range(guide.end - count, guide.end)
     return receipt if wanted.start < 0 else receipt + b"".join(by_position[position] for position in wanted)
+
+
+def _decode_guide(stored: bytes) -> tuple[Guide, list[bytes]]:
+    _, outline, own_records = receipts.take_apart(stored)
+    return msgspec.msgpack.decode(outline, type=Guide), own_records
 
 
 async def _ask_for_results(shards: Shards, group_name: str, id: bytes, timestamp: int) -> list[bytes] | None:
