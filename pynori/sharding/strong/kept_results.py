@@ -8,6 +8,7 @@ Their successors inherit all three kinds (`inherited_receipts.py`).
 from __future__ import annotations
 
 from hashlib import sha256
+from typing import Final
 
 import msgspec
 from pynori_core.documents import Batch
@@ -22,10 +23,13 @@ from pynori.sharding.parts import Split
 from pynori.sharding.shards import Shards
 from pynori.sharding.strong import calls
 
+GUIDE_VERSION: Final = 1
+
 
 class Guide(msgspec.Struct, array_like=True, frozen=True):
     """The outline of a guide. Its digest is the timestamp of the transaction."""
 
+    version: int
     transaction_id: bytes
     end: int  # the position of the client's receipt in the whole batch, which may have several requests
     own: list[int]  # the positions of the home's commands
@@ -39,8 +43,12 @@ def add_guides(deciding: Batch, own: Batch, split: Split, id: bytes, timestamp: 
     first = b""
     for own_position, name in list_receipts(own):
         end = split.own[own_position]
-        guide = Guide(id, end, [], {}, first) if first else Guide(id, end, split.own, foreign)
-        count = 0 if first else len(deciding) - 1
+        if first:
+            guide = Guide(GUIDE_VERSION, id, end, [], {}, first)
+            count = 0
+        else:
+            guide = Guide(GUIDE_VERSION, id, end, split.own, foreign)
+            count = len(deciding) - 1
         receipts.Receipt(_guide_name(name), timestamp, count=count, outline=msgspec.msgpack.encode(guide)).add(deciding)
         first = first or _guide_name(name)
 
@@ -55,7 +63,7 @@ async def complete_receipt(database: Database, shards: Shards, name: bytes, rece
     wanted = range(guide.end - count, guide.end)
     if guide.first and (stored_first := find_here(database, guide.first)) is not None:
         guide, own_records = _decode_guide(stored_first)
-    if not own_records:
+    if not own_records or guide.version != GUIDE_VERSION:
         return receipt
     by_position = dict(zip(guide.own, own_records, strict=False))
     for group_name, positions in guide.foreign.items():
