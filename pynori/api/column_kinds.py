@@ -52,7 +52,8 @@ def kinds_within(kind: Any) -> Iterator[Any]:
     while pending:
         for inner in shapes.types_within(pending.pop(), seen):
             yield inner
-            pending += [shape.kind for shape in family_of(inner) if shape not in seen]
+            # Type arguments are visited anyway. Passed on to subclasses, they might grow without end.
+            pending += [shape.of for shape in family_of(inner) if shapes.shape_of(shape.of) not in seen]
 
 
 def may_have_decimals(kind: Any) -> bool:

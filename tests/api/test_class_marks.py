@@ -5,13 +5,13 @@ from collections import deque
 from dataclasses import dataclass, make_dataclass
 from datetime import date
 from pathlib import Path
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 import pydantic
 import pytest
 
-from pynori import Migration, errors, marked
+from pynori import Length, Migration, Year, errors, marked
 
 
 @marked("credit")
@@ -307,3 +307,44 @@ def test_the_validator_of_a_field_may_expect_the_plain_data_of_a_root_model(memo
     memory.put("rows/1", {"pets": [DOG]})
     with pytest.raises(RuntimeWarning, match="guessed"):
         rows.get(1)
+
+
+class Basket(NamedTuple):
+    pet: Cat | Kennel
+
+
+Pets = pydantic.RootModel[list[Cat | Kennel]]
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (model("Home", [("pets", Pets)]), {"pets": [{"name": "Tom"}]}),
+        (list[Pets], [[{"name": "Tom"}]]),
+        (Basket, [{"name": "Tom"}]),
+        (Box[Cat | Kennel], {"item": {"name": "Tom"}}),
+    ],
+)
+def test_a_validator_may_expect_plain_data_around_any_wrapper(memory, kind, value):
+    copy_data = pydantic.BeforeValidator(lambda data: json.loads(json.dumps(data)))
+    row_class = model("Row", [("part", Annotated[kind, copy_data])])
+    row = row_class(part=value)
+    rows = memory.collection(row_class)
+    assert rows[rows.put(row)] == row
+
+
+def test_an_object_of_another_class_may_have_a_field_named_like_the_mark(memory):
+    request = model("Request", [("name", str), ("kind", Annotated[str, pydantic.Field(serialization_alias="@class")])])
+    cats = memory.collection(Cat)
+    with pytest.warns(RuntimeWarning, match="com.example"):
+        assert cats[cats.put(request(name="Tom", kind="com.example"))] == Cat("Tom")
+
+
+def test_a_function_of_a_root_model_takes_its_value(memory):
+    row_class = model("Row", [("tags", pydantic.RootModel[list[str]]), ("day", pydantic.RootModel[date])])
+    rows = memory.collection(row_class)
+    rows.put(row_class(tags=["a"], day=date(2020, 1, 1)))
+    for condition in (Length(rows.fields.tags) == 1, Year(rows.fields.day) == 2020):
+        assert rows.where(condition).count() == 1
+        assert rows.where(~condition).delete() == 0

@@ -129,3 +129,12 @@ def test_the_mark_of_a_generic_model_outlasts_the_name_of_its_argument(memory):
     assert memory.get(id)["@class"] == "Box[debit]"
     memory.collection("Rows").put({"@class": "Box[Debit]", "item": {}})
     assert list(memory.collection(box[int] | box[new], "Rows")) == [box[new](item=new())] * 2
+
+
+def test_a_subclass_may_hold_its_base_with_a_larger_argument(memory):
+    term = define("dataclass", "Term", {"value": T}, generic=T)
+    first = define("dataclass", "First", {"of": term[list[T]]}, term[T])
+    row = make_dataclass("Row", [("term", term[int])])
+    rows = memory.collection(row)
+    rows.put_many([row(term(1)), row(first(2, term([2])))])
+    assert [term["value"] for term in rows.where().all().to_arrow()["term"].to_pylist()] == [1, 2]

@@ -138,7 +138,8 @@ def _dump_foreign(records: list[Shape], own: Shape, value: Any) -> Any:
     mark = marks_of(own.of)[0]
     namesake = sole_shape_marked(records, mark)
     target = namesake or _shape_meant(records, fields)
-    assert target is not None
+    if target is None:  # It has a field that is stored as "@class".
+        return value
     codec = _record_codec(shapes.shape_as_declared(records, target))
     if target.root is not None:
         return codec.dump_data(value)
@@ -296,6 +297,11 @@ def _accepts(root_model: Shape, loaded: Any) -> bool:
     except Exception:  # A validator that expects dicts may fail in any way.
         return False
     return True
+
+
+def _has_wrapper(kind: Any) -> bool:
+    """Return whether an annotation has a root model, a named tuple or a generic class at any depth."""
+    return any(content_of(inner) is not None or (shape_of(inner) and get_args(inner)) for inner in types_within(kind))
 
 
 def _is_tuple_of_records(kind: Any) -> bool:
@@ -673,16 +679,17 @@ class RecordCodec:
         return self._build_object(values)
 
     def _validate_fields(self, values: dict[str, Any], doubts: list[str]) -> Any:
-        """Build a pydantic model. If it refuses the instances of root models, it gets their plain data."""
+        """Build a pydantic model. If it refuses the instances in fields with wrappers, it gets their plain data."""
         try:
             return self._validate(values, doubts)
         except Exception:  # A validator that expects plain data may fail in any way.
-            roots = {name: part for name, part in values.items() if getattr(part, "__pydantic_root_model__", False)}
-            if not roots:
+            names = [name for name in values if name in self._fields and _has_wrapper(self._fields[name].kind)]
+            plain_parts = {name: data for name in names if (data := decode(to_json(values[name]))) != values[name]}
+            if not plain_parts:
                 raise
-        value = self._validate(values | {name: decode(to_json(root)) for name, root in roots.items()}, doubts)
-        for name, root in roots.items():
-            if self._shape.value_of(value, self._fields[name]) != root:
+        value = self._validate(values | plain_parts, doubts)
+        for name in plain_parts:
+            if self._shape.value_of(value, self._fields[name]) != values[name]:
                 warn_caller(f"the classes in `{name}` are guessed, since a validator refuses their instances")
         return value
 

@@ -159,11 +159,17 @@ def _evaluate(term: object, values: _Values) -> Any:
     if isinstance(term, FieldPath):
         return values[term]
     if isinstance(term, Call):
-        value = values[term.path]
-        return None if value is None else term.function._apply(value)
+        return apply_function(term.function, values[term.path])
     if isinstance(term, Calculation):
         return _calculate(term.sign, *(_evaluate(operand, values) for operand in term.operands))
     return term
+
+
+def apply_function(function: _Function, value: Any) -> Any:
+    """Return a function of a value, or None for None. A pydantic root model stands for its content."""
+    while getattr(value, "__pydantic_root_model__", False):
+        value = value.root
+    return None if value is None else function._apply(value)
 
 
 def _calculate(sign: str, first: Any, second: Any) -> Any:

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 
 from pynori.api.computed import SIGNS, Applied, Computed
 from pynori.api.mapping import shapes
-from pynori.api.querying.comparisons import Call
+from pynori.api.querying.comparisons import Call, apply_function
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, member_of
 from pynori.documents.scan_plans import LENGTH_MAX
@@ -40,7 +40,7 @@ class Function(Computed):
 
     def _of(self, value: Any) -> Any:
         try:
-            return None if value is None else self._apply(value)
+            return apply_function(self, value)
         except (TypeError, ValueError) as error:
             raise InvalidArgument(f"{self!r} cannot be computed from {value!r:.60}") from error
 
