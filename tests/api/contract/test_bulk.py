@@ -35,13 +35,14 @@ def short_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) -> None:
     """The counters for new ids, which a server keeps under Raven/Hilo/, sort between these documents."""
-    for name in ("Rabbits", "Rooks"):
-        db.collection(name).put_many([{"number": number} for number in range(4)])
+    rows = [{"number": number} for number in range(4)]
+    db.collection("Rabbits").put_many(rows)
+    first_rook = min(db.collection("Rooks").put_many(rows))  # On shards, a long `put_many` skips numbers.
     sources = [
         ({}, 8),
         ({"prefix": "r"}, 8),
         ({"prefix": "RAVEN/hilo/r"}, 0),
-        ({"prefix": "rooks/", "start_after": "rooks/1-Z"}, 3),
+        ({"prefix": "rooks/", "start_after": f"{first_rook[:-1]}Z"}, 3),
         ({"collection": "rooks"}, 4),
         ({"newest_first": True}, 8),
         ({"newest_first": True, "collection": "rooks"}, 4),
