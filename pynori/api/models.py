@@ -40,6 +40,7 @@ from pynori.api.document import (
 )
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
+from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
@@ -123,6 +124,10 @@ class Model(Generic[T]):
     def belongs_to_other_class(self, stored: Stored) -> bool:
         """Return whether a document is foreign, or is marked with an unrelated class that the program has defined."""
         return False
+
+    def unknown_mark(self, stored: Stored) -> str | None:
+        """Return the mark of a document if it names no class of the program."""
+        return None
 
     def relatives(self) -> set[str]:
         """Return the names in `@class` that mark a document as foreign."""
@@ -422,6 +427,12 @@ class ClassModel(Model[T]):
             return True
         mark = self._other_class_name(stored)
         return mark is not None and relatives.has_class_named(mark, self.shapes[0].of)
+
+    def unknown_mark(self, stored: Stored) -> str | None:
+        mark = self._other_class_name(stored)
+        if mark is None or codec.CLASS in self.shapes[0].by_name or self.shapes[0].root is not None:
+            return None
+        return None if self.belongs_to_other_class(stored) else mark
 
     def _other_class_name(self, stored: Stored) -> str | None:
         """Return the name in a document's `@class`, or None if there is none or it is one of this model's classes."""
@@ -788,7 +799,10 @@ class ClassModel(Model[T]):
         if self._id is None:
             return None
         is_mapping = not isinstance(value, self._classes) and isinstance(value, Mapping)
-        key = value.get(self._id.name) if is_mapping else getattr(value, self._id.attribute, None)
+        if is_mapping:
+            key = match_keys(self.shapes, self.shapes[0], value).get(self._id.name)
+        else:
+            key = getattr(value, self._id.attribute, None)
         if key is None and not self._id_is_text:
             raise InvalidArgument(
                 f"generated ids are strings. Set {self._title}.{self._id.attribute} or declare it `str | None`."

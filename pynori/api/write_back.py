@@ -226,6 +226,15 @@ class WriteBack(BulkPut):
         self._new_rows = NewRows(documents.model.kind)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
         self._resolve = cache(self._find_path)
+        self._note_new_column = cache(self._warn_if_undeclared)
+
+    def _warn_if_undeclared(self, column: str) -> None:
+        """Warn of a column that the class will not read, since it may be misspelled."""
+        family = [shape for base in self._documents.model.shapes for shape in base.family()]
+        name = self._resolve(column)[0]
+        takes_extras = any(getattr(shape.of, "model_config", {}).get("extra") == "allow" for shape in family)
+        if family and not takes_extras and "@" not in name and not any(name in shape.by_name for shape in family):
+            warn_caller(f"the new column '{column}' is not a field of {family[0].of.__name__}, but is stored anyway")
 
     def _find_path(self, column: str) -> Names:
         """Return the place that a column stands for in all rows."""
@@ -339,6 +348,9 @@ class WriteBack(BulkPut):
             cells |= {name: cell for name, cell in row.items() if name in written}
             _warn_of_hidden_edits(original, target, row, cells)
         changes = target.changes_for(cells)
+        if original is not None:
+            for name in changes.keys() - read.keys():
+                self._note_new_column(name)
         self._planned_columns.setdefault(folded(stored.id), set()).update(changes)
         if original is not None and not self._overwrite:
             if changes and not written and original.row_of(key) is None:

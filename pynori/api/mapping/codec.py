@@ -38,6 +38,7 @@ from pynori.api.mapping.containers import CONTAINERS, build_mapping, configure_l
 from pynori.api.mapping.contents import content_of, is_named_tuple, shapes_within
 from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.former_names import CurrentForm
+from pynori.api.mapping.given_names import Matched, has_matched, match_keys, match_names, omissible_values, rename
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.layouts import layout_of
 from pynori.api.mapping.marks import CLASS as CLASS
@@ -87,6 +88,12 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     # The codecs of the classes that need no `@class`. They are created at their first use, since a class may contain
     # itself.
     untagged_codecs: dict[type, RecordCodec] = {}
+    takes_dicts = any(shapes.is_mapping(option) or shapes.bare(option) in (Any, object) for option in options)
+
+    def dump_data(shape: Shape, value: Any) -> Any:
+        matched = value if takes_dicts else match_keys(records, shape, value)
+        dumped = codec_of(shape).dump_data(matched)
+        return dumped if matched is value else Matched(dumped)
 
     def dump(value: Any) -> Any:
         if (record := untagged_codecs.get(type(value))) is not None:
@@ -100,7 +107,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
         if len(typed_dicts) == 1 and isinstance(value, dict):
             return codec_of(typed_dicts[0]).dump(value)
         if len(records) == 1 and records[0].library == "pydantic" and isinstance(value, Mapping):
-            return codec_of(_shape_meant(records, value) or records[0]).dump_data(value)
+            return dump_data(_shape_meant(records, value) or records[0], value)
         if value is None:
             return None
         for option, dumper in other_dumpers:
@@ -110,7 +117,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
             return _dump_foreign(records, own, value)
         if not records or (shape := _shape_meant(records, value)) is None:
             return value
-        return _if_marked(value, codec_of(shape).dump_data(value))
+        return _if_needed(value, dump_data(shape, value))
 
     return dump
 
@@ -144,14 +151,23 @@ def _dump_foreign(records: list[Shape], own: Shape, value: Any) -> Any:
     if target.root is not None:
         return codec.dump_data(value)
     prepared: dict[str, Any] = {CLASS: mark} if namesake and [shape.of for shape in records] != [target.of] else {}
-    for name, part in fields.items():
+    new_names = match_names(records, target, {field.name: field.attribute for field in own.fields if field.is_stored})
+    omissible = omissible_values(own, target, rename(fields, new_names))
+    for own_name, part in fields.items():
+        name = new_names.get(own_name, own_name)
         with suppress(TypeError, NameError):  # Only its own library can write this field.
             if layout_of(part) is None:
                 continue
-            text = to_json(codec.dump_data({name: part})[name])
-            if _CLASS_SUFFIX in text or _CLASS_SUFFIX in to_json(_record_codec(own).dump_data({name: part})):
+            dumped = codec.dump_data({name: part})[name]
+            text = to_json(dumped)
+            is_needed = _CLASS_SUFFIX in text or has_matched(dumped)
+            if is_needed or _CLASS_SUFFIX in to_json(_record_codec(own).dump_data({own_name: part})):
                 prepared[name] = msgspec.Raw(text)
-    return _members(to_json(value)) | prepared if prepared else value
+    if not (prepared or new_names or omissible):
+        return value
+    written = _members(to_json(value))
+    new_names = {old: new for old, new in new_names.items() if new not in written}  # It may have extra properties.
+    return Matched(codec.dump_data(omissible) | rename(written, new_names) | prepared)
 
 
 def _shape_meant(records: list[Shape], value: Any) -> Shape | None:
@@ -161,12 +177,12 @@ def _shape_meant(records: list[Shape], value: Any) -> Shape | None:
     if isinstance(mark := value.get(CLASS), str):
         return sole_shape_marked(records, mark)
     tagged = [shape for shape in records if tag_of(shape) in list(value.items())] if len(records) > 1 else []
-    return max(tagged or records, key=lambda shape: count_known(shape, value))
+    return max(tagged or records, key=lambda shape: count_known(shape, match_keys(records, shape, value)))
 
 
-def _if_marked(value: Any, dumped: Any) -> Any:
-    """Return the dumped form of a value if that has marks. Otherwise its library writes the value."""
-    return dumped if dumped is not value and _CLASS_SUFFIX in to_json(dumped) else value
+def _if_needed(value: Any, dumped: Any) -> Any:
+    """Return the dumped form of a value if that has marks or matched names. Otherwise its library writes the value."""
+    return dumped if dumped is not value and (has_matched(dumped) or _CLASS_SUFFIX in to_json(dumped)) else value
 
 
 _class_dumper = lru_cache(shapes.CLASSES_CACHED)(dumper_of)
@@ -227,7 +243,7 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return partial(_dump_ordered, dumper_of(item_of(kind)))
     if _is_tuple_of_records(kind):
         content_dumper = cache(lambda: dumper_of(content_of(kind), parent))  # A class may contain itself.
-        return lambda value: _if_marked(value, dumper(value)) if (dumper := content_dumper()) else value
+        return lambda value: _if_needed(value, dumper(value)) if (dumper := content_dumper()) else value
     if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
         return None
     is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
@@ -594,7 +610,7 @@ class RecordCodec:
     def dump_data(self, value: Any) -> Any:
         """Prepare what stands for an object of the class: a mapping, or the value of a root model."""
         if self._shape.root is not None:
-            return next((_if_marked(value, dumper(value)) for _, dumper in self._dumpers), value)
+            return next((_if_needed(value, dumper(value)) for _, dumper in self._dumpers), value)
         prepared = {
             name: dumper(value[name])
             for field, dumper in self._dumpers

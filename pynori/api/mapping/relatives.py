@@ -19,7 +19,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Literal, get_args, get_origin
 
-from pynori.api.mapping.history import marked_classes, marks_of
+from pynori.api.mapping.history import has_declared_mark, marked_classes, marks_of
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
 
 _lock = threading.Lock()
@@ -76,8 +76,10 @@ def relatives_of(declared: Iterable[Shape]) -> set[str]:
 
 def is_view_of(view: Shape, relative: str) -> bool:
     """Return whether the named relative has all fields of `view`. Members of one union are never views of each
-    other.
+    other, and a class that is `marked` is never a view.
     """
+    if has_declared_mark(view.of):
+        return False
     ancestors = set(view.of.__mro__)
     if any(relative in marks_of(shape.of) for shape in _families_of(_partners_of(ancestors) - ancestors)):
         return False

@@ -78,6 +78,7 @@ class Shape:
         self.by_attribute = {field.attribute: field for field in fields}
         self.by_name = {field.name: field for field in fields}
         uses = Counter(name for field in fields for name in (field.name, *field.other_names))
+        self.unread_attributes = self.by_attribute.keys() - uses.keys()  # They mean nothing in a document.
         self.shared_names = {name for name, count in uses.items() if count > 1}
         # The fields whose value can move to their current name, because no other field reads its property.
         self.renamed = [

@@ -48,7 +48,7 @@ from pynori.api.records import Response, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
 from pynori.documents.wire import SCAN_NEVER
-from pynori.errors import InvalidQuery, RouteNotFound
+from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
 
@@ -113,6 +113,7 @@ class Matching(Generic[T]):
         self.wants_total = False  # If set, the request for a page also asks what `count` will need.
         self.wants_objects = False  # If set, candidates are read at once, which spares most a test of their class.
         self.skips_invalid = False  # If set, a document that does not fit the class never matches.
+        self.needs_known_class = False  # If set, a match with an unknown mark is refused, or skipped as invalid.
         self.warns_of_invalid = False  # If set, skipping such a document gives a warning.
         self._options = replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
         self._is_for_write = is_for_write
@@ -318,8 +319,24 @@ class Matching(Generic[T]):
             matches = self._present_among(matches)
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported if self.warns_of_invalid else Row.is_valid, matches))
+        if self.needs_known_class:
+            matches = list(filter(self._check_mark, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
+
+    def _check_mark(self, row: Row[T]) -> bool:
+        """Return whether to keep a match. Raises DocumentDoesNotFit for an unknown mark, unless that is skipped."""
+        mark = self.documents.model.unknown_mark(row.stored)
+        if mark is None or not row.is_valid():  # An invalid match is refused where its object is needed.
+            return True
+        if self.skips_invalid:
+            return False
+        refusal = DocumentDoesNotFit(
+            f"document '{row.stored.id}' has the unknown class {mark!r}, so it is not written by this condition. If "
+            "that class was renamed, use @pynori.marked(formerly=...). Otherwise import it, or use skip_invalid()."
+        )
+        vars(refusal)["document_id"] = row.stored.id
+        raise refusal
 
     def _present_among(self, rows: list[Row[T]]) -> list[Row[T]]:
         """Leave out the documents of other collections and classes, and those that have expired."""

@@ -66,6 +66,14 @@ def tested_paths(condition: Condition, root: FieldPath) -> Iterator[FieldPath]:
                 yield from filter(None, (path_named(root, names[: end + 1]) for end in range(len(names))))
 
 
+def tests_subclass(condition: Condition, root: FieldPath, declared: Sequence[shapes.Shape]) -> bool:
+    """Return whether a condition rests on a field that only subclasses of the declared classes have."""
+    attributes = {attribute for base in declared for shape in base.family() for attribute in shape.by_attribute}
+    attributes.difference_update(*(base.by_attribute for base in declared))
+    first_steps = (path.steps[0] for path in tested_paths(condition, root) if path.steps)
+    return bool(attributes) and any(step.attribute in attributes for step in first_steps)
+
+
 def path_named(root: FieldPath, names: Sequence[str]) -> FieldPath | None:
     """Return the field that has these current names in documents, or None if the class lacks it."""
     path = root

@@ -49,6 +49,7 @@ from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
+from pynori.api.querying.needed_fields import tests_subclass
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
@@ -214,6 +215,7 @@ class Selection(Generic[T]):
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
         matching = Matching(documents, condition, options, includes, is_for_write, guards, self._query.shard_context)
         matching.skips_invalid = self._query.skips_invalid
+        matching.needs_known_class = writes and tests_subclass(condition, documents.root, documents.model.shapes)
         return matching
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:

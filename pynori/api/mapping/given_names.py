@@ -1,0 +1,70 @@
+"""Decides which field of a class gets each value of a dict, or of an object of another class.
+
+**Invariant:** a value whose attribute or stored name names a field of the class reaches that field. A name under which
+the class reads documents comes first. Every write applies this through its dumper (`codec.py`), at any depth.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from types import NoneType
+from typing import Any, get_args
+
+import msgspec
+
+from pynori.api.mapping.shapes import Shape, bare
+
+
+class Matched(dict[str, Any]):
+    """Properties that were matched with fields. The JSON of the given value must not be written in their place."""
+
+
+def has_matched(dumped: Any) -> bool:
+    """Return whether the result of a dumper has `Matched` properties at any depth."""
+    if isinstance(dumped, dict):
+        return type(dumped) is Matched or any(map(has_matched, dumped.values()))
+    return isinstance(dumped, list) and any(map(has_matched, dumped))
+
+
+def match_names(union: Sequence[Shape], target: Shape, attributes: Mapping[str, str]) -> dict[str, str]:
+    """Return the new name of each given property that needs one. `attributes` has their attributes by stored name."""
+    known = {name for shape in (target, *union) for field in shape.fields for name in (field.name, *field.other_names)}
+    unread = {name: attribute for name, attribute in attributes.items() if name not in known}
+    new_names = {}
+    for field in target.fields:
+        if not unread or not field.read_names or any(name in attributes for name in field.read_names):
+            continue
+        sources = [name for name, attribute in unread.items() if attribute in field.read_names]
+        sources += [name for name, attribute in unread.items() if field.attribute in (name, attribute)]
+        if sources:
+            new_names[sources[0]] = field.name
+            del unread[sources[0]]
+    return new_names
+
+
+def match_keys(union: Sequence[Shape], target: Shape, value: Any) -> Any:
+    """Return a mapping with stored names in the place of attributes, or the very value if it needs no change."""
+    if not target.unread_attributes or target.unread_attributes.isdisjoint(value):
+        return value
+    new_names = match_names(union, target, {key: key for key in value})
+    return rename(value, new_names) if new_names else value
+
+
+def rename(properties: Mapping[str, Any], new_names: Mapping[str, str]) -> Matched:
+    return Matched({new_names.get(name, name): part for name, part in properties.items()})
+
+
+def omissible_values(own: Shape, target: Shape, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values for fields of `target` that `omit_defaults` may leave out of the JSON of a struct.
+
+    None stands for "not given" if the field cannot hold it.
+    """
+    if own.library != "msgspec" or not own.of.__struct_config__.omit_defaults:
+        return {}
+    kinds = {name: bare(field.kind) for field in target.fields for name in field.read_names}
+    return {
+        name: part
+        for name, part in values.items()
+        if name in kinds and part is not msgspec.UNSET
+        if part is not None or kinds[name] is Any or NoneType in get_args(kinds[name])
+    }

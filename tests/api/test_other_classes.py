@@ -1,0 +1,92 @@
+"""Values of other classes reach their fields, and writes by condition spare the documents of other classes."""
+
+from dataclasses import make_dataclass
+
+import msgspec
+import pyarrow
+import pydantic
+import pytest
+from pydantic.alias_generators import to_camel
+
+from pynori import errors, marked
+
+
+class Camel(pydantic.BaseModel, alias_generator=to_camel):
+    zip_code: int = 0
+
+
+class Lean(msgspec.Struct, rename="kebab", omit_defaults=True):
+    zip_code: int = 7
+
+
+class Kebab(msgspec.Struct, rename="kebab"):
+    zip_code: int = 0
+
+
+Plain = make_dataclass("Plain", [("zip_code", int, 0)])
+Request = msgspec.defstruct("Request", [("one", object), ("many", list)], rename="upper")
+
+
+@pytest.mark.parametrize("target", [Plain, Camel, Kebab])
+@pytest.mark.parametrize("given", [Camel(zipCode=7), Lean(), Plain(7), {"zip_code": 7}])
+def test_a_given_value_reaches_its_field(memory, target, given):
+    rows = memory.collection(target)
+    wanted = rows[rows.put(given)]
+    assert wanted.zip_code == 7
+    assert rows[rows.put_many(pyarrow.table({"zip_code": [7]}))[0]] == wanted
+    holder = make_dataclass("Holder", [("one", target), ("many", list[target])])
+    if target is Camel:
+        holder = pydantic.create_model("Holder", one=(target, ...), many=(list[target], ...))
+    holders = memory.collection(holder)
+    holders.put_many([{"one": given, "many": [given]}, Request(given, [given])])
+    key = holders.put(holder(one=target(), many=[]))
+    holders.update(key, one=given)
+    holders.update(key, many=holders.fields.many.appending(given))
+    assert list(holders) == [holder(one=wanted, many=[wanted])] * 3
+
+
+def test_the_stored_name_wins(memory):
+    rows = memory.collection(Camel)
+    assert rows[rows.put({"zipCode": 1, "zip_code": 2})].zip_code == 1
+    swapped = msgspec.defstruct("Swapped", ["zip_code", "other"], rename={"other": "zipCode"})
+    assert rows[rows.put(swapped(2, 1))].zip_code == 1
+
+
+def test_a_misspelt_column_warns(memory):
+    rows = memory.collection(Plain)
+    table = pyarrow.table({"id": [rows.put(Plain())], "zipcode": [7]})
+    with pytest.warns(RuntimeWarning, match="'zipcode' is not a field"):
+        rows.put_many(table, id="id", original=rows.where().all())
+
+
+def test_an_omitted_none_leaves_the_default(memory):
+    patch = msgspec.defstruct("Patch", [("zip_code", int | None, None)], omit_defaults=True)
+    rows = memory.collection(Plain)
+    assert rows[rows.put(patch())] == Plain(0)
+
+
+@pytest.mark.filterwarnings("ignore:an object of the unknown class")
+def test_a_write_by_condition_spares_an_unknown_class(db):
+    paper = make_dataclass("Paper", [("user", str)])
+    invoice = make_dataclass("Invoice", [("paid", int, 0)], bases=(paper,))
+    key = db.collection("Papers").put({"@class": "FormerBill", "user": "a", "paid": 1})
+    papers = db.collection(paper)
+    papers.put(invoice("z", paid=1))
+    unpaid = papers.where(papers.fields.paid != 1)
+    for write in (unpaid.delete, unpaid.limit(1).delete, lambda: unpaid.update(user="c")):
+        with pytest.raises(errors.DocumentDoesNotFit, match="FormerBill"):
+            write()
+    assert unpaid.skip_invalid().delete() == 0
+    assert unpaid.claim(user="c") is None
+    assert papers.where(papers.fields.user == "a").update(user="b") == 1
+    assert db.get(key) == {"@class": "FormerBill", "user": "b", "paid": 1}
+
+
+def test_a_marked_sibling_is_no_view(memory):
+    entry = make_dataclass("Entry", [("amount", int)])
+    payment, refund = (marked(name)(make_dataclass(name, [], bases=(entry,))) for name in ("Payment", "Refund"))
+    entries, payments = memory.collection(entry, "Rows"), memory.collection(payment, "Rows")
+    entries.put_many([payment(100), refund(30)])
+    assert payments.where().sum(payments.fields.amount) == 100
+    assert payments.where().update(amount=0) == payments.where().delete() == 1
+    assert list(entries) == [refund(30)]
