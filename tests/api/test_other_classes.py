@@ -52,6 +52,40 @@ def test_the_stored_name_wins(memory):
     assert rows[rows.put(swapped(2, 1))].zip_code == 1
 
 
+def test_a_model_validator_gets_the_given_names(memory):
+    class Offer(pydantic.BaseModel):
+        price: int = pydantic.Field(alias="cents")
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def convert(cls, data):
+            return {"cents": data["price"] * 100} if "price" in data else data
+
+    offers = memory.collection(Offer)
+    offers.put_many([{"price": 3}, make_dataclass("Quote", ["price"])(3)])
+    assert [offer.price for offer in offers] == [300, 300]
+
+
+@pytest.mark.parametrize("item", [{"zip_code": 7}, Plain(7)])
+def test_the_items_of_another_container_keep_their_names(memory, item):
+    address = pydantic.create_model("Address", zip_code=(int, pydantic.Field(alias="zipCode")))
+    holder = pydantic.create_model("Holder", items=(list[address] | list[type(item)], ...))
+    holders = memory.collection(holder)
+    assert holders[holders.put(holder(items=[item]))].items == [item]
+
+
+def test_an_object_of_another_class_may_be_written_as_a_string(memory):
+    class Code(pydantic.BaseModel):
+        zip_code: int = 7
+
+        @pydantic.model_serializer
+        def write(self):
+            return str(self.zip_code)
+
+    holders = memory.collection(pydantic.create_model("Holder", place=(Camel | str, ...)))
+    assert holders[holders.put({"place": Code()})].place == "7"
+
+
 def test_a_misspelt_column_warns(memory):
     rows = memory.collection(Plain)
     table = pyarrow.table({"id": [rows.put(Plain())], "zipcode": [7]})

@@ -89,6 +89,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     # itself.
     untagged_codecs: dict[type, RecordCodec] = {}
     takes_dicts = any(shapes.is_mapping(option) or shapes.bare(option) in (Any, object) for option in options)
+    rivals = _rival_containers(options)
 
     def dump_data(shape: Shape, value: Any) -> Any:
         matched = value if takes_dicts else match_keys(records, shape, value)
@@ -112,7 +113,7 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
             return None
         for option, dumper in other_dumpers:
             if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
-                return dumper(value)
+                return _if_unmatched(value, dumper(value)) if option in rivals else dumper(value)
         if records and (own := _shape_of_object(value)) is not None:
             return _dump_foreign(records, own, value)
         if not records or (shape := _shape_meant(records, value)) is None:
@@ -120,6 +121,18 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
         return _if_needed(value, dump_data(shape, value))
 
     return dump
+
+
+def _rival_containers(options: list[Any]) -> list[Any]:
+    """Return the containers in a union whose values may belong to another member, as in `list[A] | list[B]`."""
+    takes_anything = any(shapes.bare(option) in (Any, object) for option in options)
+    groups = (list(filter(is_container, options)) for is_container in (shapes.is_sequence, shapes.is_mapping))
+    return [option for group in groups if takes_anything or len(group) > 1 for option in group]
+
+
+def _if_unmatched(value: Any, dumped: Any) -> Any:
+    """Return the dumped form of a value, unless that has matched names and no marks."""
+    return value if dumped is not value and has_matched(dumped) and _CLASS_SUFFIX not in to_json(dumped) else dumped
 
 
 def _codecs_for(options: list[Any]) -> Callable[[Shape], RecordCodec]:
@@ -165,7 +178,10 @@ def _dump_foreign(records: list[Shape], own: Shape, value: Any) -> Any:
                 prepared[name] = msgspec.Raw(text)
     if not (prepared or new_names or omissible):
         return value
-    written = _members(to_json(value))
+    own_text = to_json(value)
+    if not own_text.startswith(b"{"):  # Its serializer writes no properties.
+        return value
+    written = _members(own_text)
     new_names = {old: new for old, new in new_names.items() if new not in written}  # It may have extra properties.
     return Matched(codec.dump_data(omissible) | rename(written, new_names) | prepared)
 

@@ -2,6 +2,7 @@
 
 **Invariant:** a value whose attribute or stored name names a field of the class reaches that field. A name under which
 the class reads documents comes first. Every write applies this through its dumper (`codec.py`), at any depth.
+A class whose validator reads the given names gets them unchanged.
 """
 
 from __future__ import annotations
@@ -39,7 +40,16 @@ def match_names(union: Sequence[Shape], target: Shape, attributes: Mapping[str, 
         if sources:
             new_names[sources[0]] = field.name
             del unread[sources[0]]
-    return new_names
+    return {} if new_names and _reads_given_names(target) else new_names
+
+
+def _reads_given_names(shape: Shape) -> bool:
+    """Return whether a pydantic model has a validator that gets the whole input, and so may convert it."""
+    if shape.library != "pydantic":
+        return False
+    decorators = shape.of.__pydantic_decorators__
+    validators = [*decorators.model_validators.values(), *decorators.root_validators.values()]
+    return any(validator.info.mode != "after" for validator in validators)
 
 
 def match_keys(union: Sequence[Shape], target: Shape, value: Any) -> Any:
