@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import posix
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -41,7 +42,8 @@ class FileLock:
 
     def close(self) -> None:
         while self._descriptors:
-            os.close(self._descriptors.pop())
+            # gevent's `os.close` would keep a folder open, and so locked, until the program next waits.
+            posix.close(self._descriptors.pop())
 
     __del__ = close
 

@@ -121,3 +121,15 @@ def test_pyright_accepts_a_program(monkeypatch):
 def test_puts_and_gets_work_after_a_partial_patch():
     patch = "from gevent.monkey import patch_all; patch_all(thread=False)"
     run("-c", patch + "; import pynori; db = pynori.open('mem://'); db.put('a/1', {'x': 1}); assert db.get('a/1')")
+
+
+def test_close_releases_a_folder_at_once_under_gevent(tmp_path):
+    program = """
+from gevent import monkey
+monkey.patch_all()
+import fcntl, os, sys, pynori
+with pynori.open(sys.argv[1]) as db:
+    db.put("things/1", {})
+fcntl.flock(os.open(sys.argv[1], os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+"""
+    run("-c", program, tmp_path / "db")
