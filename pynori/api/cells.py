@@ -302,6 +302,22 @@ _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 _encode_sorted = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
+def omitted_names(stored: list[Any], edited: list[Any]) -> set[str]:
+    """Return the keys, at any depth, that an edited object lacks and that have fewer values than are stored.
+
+    Both lists have the values at one path. A removed item omits nothing, since a table gives the others all keys.
+    """
+    if not stored or not edited:
+        return set()
+    names = omitted_names(values_at(stored, (None,)), values_at(edited, (None,)))
+    for name in {name for value in stored if isinstance(value, dict) for name in value}:
+        old, new = values_at(stored, (name,)), values_at(edited, (name,))
+        if len(new) < len(old) and any(isinstance(value, dict) and name not in value for value in edited):
+            names.add(name)
+        names |= omitted_names(old, new)
+    return names
+
+
 def values_at(rows: Iterable[Any], path: Path) -> list[Any]:
     """Return the values that some rows or documents have at a path, without nulls."""
     values = list(rows)

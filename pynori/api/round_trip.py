@@ -13,13 +13,24 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.api.cells import ColumnTypes, Path, Row, StoredLeaves, is_same_cell, json_of, merge_cell, values_at
+from pynori.api.cells import (
+    ColumnTypes,
+    Path,
+    Row,
+    StoredLeaves,
+    is_same_cell,
+    json_of,
+    merge_cell,
+    omitted_names,
+    values_at,
+)
 from pynori.api.column_notes import labelled_paths
 from pynori.api.column_paths import Names, current_names, refuse_overlaps, text_at, with_value_at
 from pynori.api.copied_cells import has_kept_parts
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.origins import Origin
@@ -103,6 +114,28 @@ class RowTarget:
             if value is not text:
                 changes[name] = value if self._is_vector(name) else self._restore(name, cell, value)
         return changes
+
+    def warn_of_omissions(self, column: str, cell: Any) -> None:
+        """Warn if a changed cell lacks unknown properties, as one does that was built from the fields of the class."""
+        if not self._fields or not isinstance(cell, dict | list) or self._is_vector(column):
+            return
+        text = self.text_of(column)
+        if text is None or b"{" not in bytes(text) or not (omitted := omitted_names([decode(text)], [cell])):
+            return
+        model = self._model
+        try:
+            value = model.read(self.stored)
+            before = model.dump(value)
+        except (DocumentDoesNotFit, InvalidArgument):  # The row may repair the document.
+            return
+        current = model.current(self.members)
+        baseline = Baseline(current, before, model.layout(value, current, before))
+        if names := omitted & baseline.unknown_names_in(self._path_of(column)[0]):
+            warn_caller(
+                f"an edited cell of '{column}' lacks the unknown properties {sorted(names)}, so they are dropped. "
+                "Keep them in the cell, or remove them through a collection of dicts.",
+                UserWarning,
+            )
 
     def _restore(self, column: str, cell: Any, merged: Any) -> Any:
         """Return the result of merging a changed cell, with the stored JSON of whatever was copied into it."""

@@ -373,6 +373,8 @@ class WriteBack(BulkPut):
                         f"the edited column '{name}' is an alias in the query. Select the field under its own name, "
                         f"or pass overwrite=True to write the field '{name}'."
                     )
+        for name in changes:
+            target.warn_of_omissions(name, cells[name])
         body = target.body_with(target.members, changes) if changes else None
         if original is not None or not self._documents.model.shapes:
             return body

@@ -347,3 +347,26 @@ def test_named_columns_store_values_that_equal_defaults(memory):
     frame = pd.DataFrame([{"id": "members/1", "plan": "free", "home.city": "Ulm", "age": 0}])
     memory.collection(member).put_many(frame, id="id", columns=["plan", "home.city"])
     assert memory.get("members/1") == {"home": {"city": "Ulm"}, "plan": "free"}
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("argument", ["original", "columns"])
+def test_unknown_properties_of_items_are_kept_or_dropped_with_a_warning(memory, library, argument):
+    line = make_dataclass("Line", [("sku", str), ("count", int, 0)])
+    orders = memory.collection(make_dataclass("Order", [("lines", list[line])]))
+    first, second = {"sku": "a", "count": 1, "note": "A"}, {"sku": "b", "count": 2}
+
+    def write(edit):
+        memory.put("orders/1", {"lines": [first, second]})
+        results = orders.query()
+        [shown] = pa.table(LIBRARIES[library](results))["lines"].to_pylist()
+        frame = pd.DataFrame([{"id": "orders/1", "lines": edit(*shown)}])
+        orders.put_many(frame, id="id", **{argument: results if argument == "original" else ["lines"]})
+        return memory.get("orders/1")["lines"]
+
+    assert write(lambda a, b: [b, a, {"sku": "c"}])[:2] == [second, first]
+    assert write(lambda a, b: [a | {"count": 5}, {"sku": "b"}])[0] == first | {"count": 5}
+    assert write(lambda a, b: [b]) == [second]
+    with pytest.warns(UserWarning, match=r"unknown properties \['note'\]"):
+        assert write(lambda a, b: [{"sku": "a", "count": 1}, b]) == [{"sku": "a", "count": 1}, second]

@@ -64,6 +64,13 @@ class Baseline(NamedTuple):
         origin = Origin.of_document(self.stored, self.before, type(self.layout.value))
         return _Merge(origin, self.layout, Part(text, Layout(None, {}))).assign(names)
 
+    def unknown_names_in(self, name: str) -> set[str]:
+        """Return the unknown properties at any depth of a field."""
+        if self.layout is None:
+            return set()
+        origin = Origin.of_document(self.stored, self.before, type(self.layout.value))
+        return _Merge(origin, self.layout, Part(origin.before, None)).unknown_names_in(name)
+
 
 class _Read(NamedTuple):
     """A value as it was read, with the values within it."""
@@ -106,6 +113,10 @@ class _Merge:
 
     def run(self) -> msgspec.Raw:
         return self._merge(self._read_root, self._root)
+
+    def unknown_names_in(self, name: str) -> set[str]:
+        read = self._read_root.inner.get(name)
+        return set() if read is None else self._unknown_names(read)
 
     def assign(self, names: Sequence[str]) -> msgspec.Raw:
         """Return the JSON to store if the new value is the list or the dict at a path, and only equality counts."""
