@@ -348,3 +348,14 @@ def test_a_function_of_a_root_model_takes_its_value(memory):
     for condition in (Length(rows.fields.tags) == 1, Year(rows.fields.day) == 2020):
         assert rows.where(condition).count() == 1
         assert rows.where(~condition).delete() == 0
+
+
+def test_a_read_dict_replaces_its_document_through_a_class_only_with_its_id(memory):
+    notes = memory.collection(make_dataclass("Note", [("n", int)]))
+    memory.put("notes/1", {"n": 1})
+    document = memory.collection("Notes")[1]
+    document["n"] = 2
+    assert notes.put(document) != document.id
+    assert notes[1].n == 1
+    notes.put(document, id=document.id)
+    assert notes[1].n == 2
