@@ -359,3 +359,10 @@ def test_a_read_dict_replaces_its_document_through_a_class_only_with_its_id(memo
     assert notes[1].n == 1
     notes.put(document, id=document.id)
     assert notes[1].n == 2
+
+
+def test_a_marked_instance_that_is_written_without_a_class_matches_itself(memory):
+    rows = memory.collection("Rows")
+    key = rows.put({"entry": Debit(1), "entries": [Debit(1)]})
+    assert rows.where(rows.fields.entry != Debit(1)).delete() == 0
+    assert rows.update(key, entries=rows.fields.entries.removing(Debit(1)))["entries"] == []

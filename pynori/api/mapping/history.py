@@ -45,7 +45,7 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
     """Return a class decorator that sets what documents store in `@class`, in place of the name of the class.
 
     Example: `@pynori.marked("user-created", formerly=["Created"])`. Subclasses do not inherit the mark.
-    The mark is stored with every object of the class, even outside a union.
+    A typed collection stores the mark wherever an annotation names the class, even outside a union.
 
     Args:
         mark: The mark to store.
