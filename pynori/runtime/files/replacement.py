@@ -16,6 +16,7 @@ import errno
 import fcntl
 import hashlib
 import os
+import posix
 import shutil
 from pathlib import Path
 from typing import Final
@@ -129,7 +130,7 @@ def finish_replacement(folder: Path) -> None:
         os.fsync(lock)
         shutil.rmtree(staged, ignore_errors=True)
     finally:
-        os.close(lock)
+        posix.close(lock)  # gevent's `os.close` would keep the lock until the program next waits.
 
 
 def _move_files(staged: Path, folder: Path) -> None:
