@@ -311,7 +311,8 @@ def omitted_names(stored: list[Any], edited: list[Any]) -> set[str]:
         return set()
     names = omitted_names(values_at(stored, (None,)), values_at(edited, (None,)))
     for name in {name for value in stored if isinstance(value, dict) for name in value}:
-        old, new = values_at(stored, (name,)), values_at(edited, (name,))
+        old = values_at(stored, (name,))
+        new = values_at(edited, (name,))
         if len(new) < len(old) and any(isinstance(value, dict) and name not in value for value in edited):
             names.add(name)
         names |= omitted_names(old, new)

@@ -238,7 +238,7 @@ class _Names:
         return stored_path
 
     def history(self, path: Path) -> list[Rename]:
-        """Return the names under which any class reads the parts of a path, if one of them has been renamed."""
+        """Return the names under which any class reads the parts of a path, if one of them has former names."""
         readers = [(index, field) for index, fields, _ in self._readers_along(path) for field in fields]
         if not any(field.has_history for _, field in readers):
             return []

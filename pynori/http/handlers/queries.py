@@ -192,7 +192,7 @@ def finished_response(request: Request, pipelines: Pipelines, form: str, finishe
 
 
 def stamp_of_query(planned: PlannedQuery, context: QueryContext) -> str:
-    """Return what says which documents an open query has read. Any thread may call this."""
+    """Return the stamp of the documents that an open query reads. Any thread may call this."""
     stamp = planned.stamp_of_shards
     return stamp_of(context.database, context.facts.last_etag) if stamp is None else stamp
 
