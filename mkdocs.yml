@@ -37,7 +37,12 @@ nav:
       - changing-classes.md
   - Guides to programming:
       - python.md
+      - finding.md
+      - updating.md
+      - transactions.md
+      - python-testing.md
       - expressions.md
+      - asyncio.md
       - web.md
       - RavenDB's clients: clients.md
       - Settings from clients: client-settings.md
@@ -97,6 +102,10 @@ nav:
       - drill.md
       - upgrading.md
   - Reference:
+      - python-rules.md
+      - python-cluster-rules.md
+      - class-rules.md
+      - migration-rules.md
       - python-reference.md
       - expressions-reference.md
       - asyncio-reference.md

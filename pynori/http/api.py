@@ -101,14 +101,14 @@ The Studio does this for every change.
 
 ## Guarded batches
 
-`pynori.open` commits a [transaction](python.md#transactions) as a batch whose first command is of the type `Guards`.
-That command has no entry in the response. It lists the transaction's queries with digests of their results, and the
-batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix.
-`pynori/documents/guards.py` defines the fields, and the body of `POST /bulk_docs/precedence`.
+`pynori.open` commits a [transaction](python-rules.md#transactions) as a batch whose first command is of the type
+`Guards`. That command has no entry in the response. It lists the transaction's queries with digests of their results,
+and the batch gets 409 if one has changed. Such a batch cannot patch or delete by prefix. `pynori/documents/guards.py`
+defines the fields, and the body of `POST /bulk_docs/precedence`.
 
 In a replicated database, `patienceMs=N` in its URL lets a batch wait for N ms instead of 500 for the attempt of a
-[transaction](python.md#contention) that has precedence over the documents which its commands name in `Id`. A batch
-with attachments or identities ignores it.
+[transaction](python-rules.md#contention) that has precedence over the documents which its commands name in `Id`. A
+batch with attachments or identities ignores it.
 
 ## Staged batches
 
@@ -124,13 +124,13 @@ With `idsOnly=true`, the response to a batch of puts and deletes may have their 
 
 ## Unique fields and edits
 
-A write that breaks a [unique rule](python.md#unique-fields) gets 409 with the code `duplicate_value`. Its body names
-the `Rule`, its `UniqueFields`, and the `Id` of the document that has the value. RavenDB's clients raise their
+A write that breaks a [unique rule](python-rules.md#unique-fields) gets 409 with the code `duplicate_value`. Its body
+names the `Rule`, its `UniqueFields`, and the `Id` of the document that has the value. RavenDB's clients raise their
 `ConcurrencyException`.
 
-`POST /bulk_docs/edit` serves the [updates](python.md#writes-in-one-request) of `pynori.open`, and takes a request id.
-`pynori/documents/edits.py` defines its body. `POST /bulk_docs/upsert` does the same for `Collection.upsert`, with the
-`UpsertRequest` of `pynori/documents/unique_rules.py`.
+`POST /bulk_docs/edit` serves the [updates](python-rules.md#writes-in-one-request) of `pynori.open`, and takes a request
+id. `pynori/documents/edits.py` defines its body. `POST /bulk_docs/upsert` does the same for `Collection.upsert`, with
+the `UpsertRequest` of `pynori/documents/unique_rules.py`.
 
 ## Errors
 

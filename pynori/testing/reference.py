@@ -24,7 +24,7 @@ ASYNCIO_INTRODUCTION = """\
 
 <!-- Generated from the docstrings: python -m pynori.testing.reference asyncio > docs/asyncio-reference.md -->
 
-[`pynori.aopen`](python-reference.md#aopen) leads to these classes. The [guide](python.md#asyncio) shows their use.
+[`pynori.aopen`](python-reference.md#aopen) leads to these classes. The [guide](asyncio.md) shows their use.
 """
 EXPRESSIONS_INTRODUCTION = """\
 # Python API reference: field expressions

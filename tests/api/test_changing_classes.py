@@ -71,7 +71,7 @@ def test_a_changing_class_in_a_strong_database(server):
 
 def test_the_page():
     names = {"__name__": "__main__"}
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/changing-classes.md").read_text(), re.DOTALL):
+    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/class-rules.md").read_text(), re.DOTALL):
         exec(block, names)
     names["db"].close()
 

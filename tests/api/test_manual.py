@@ -1,4 +1,4 @@
-"""Every example of the Python guide and the tutorial, the reference, and the sample application's tests."""
+"""Every example of the rules of the Python API and the tutorial, the reference, and the sample application's tests."""
 
 import re
 import shlex
@@ -21,15 +21,13 @@ def test_the_page(place: str, url: str, tmp_path: Path, monkeypatch: pytest.Monk
     """As it stands, and with the address of a server in the place of the folder."""
     monkeypatch.chdir(tmp_path)
     names: dict[str, Any] = {"__name__": "__main__"}
-    for kind, block in re.findall(r"```(\w*)\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL):
+    for kind, block in re.findall(r"```(\w*)\n(.*?)```", (ROOT / "docs/python-rules.md").read_text(), re.DOTALL):
         if kind == "python":
             exec(block if place == "folder" else block.replace('"shop"', repr(url)), names)
         elif place == "folder":
             for line in block.replace("http://127.0.0.1:8080/Shop", url).splitlines():
                 run_verb(*shlex.split(re.sub(r" > [\w.]+$", "", line))[1:])
     names["db"].close()
-    with pynori.open("mem://") as db:
-        names["test_cheap_products"](db)
 
 
 def test_the_page_of_expressions() -> None:

@@ -325,8 +325,9 @@ def test_a_long_migration_writes_its_pages_out(tmp_path, monkeypatch):
         assert db.backend.store.environment()["checkpoints"] > before
 
 
-def test_the_guide(capsys):
+def test_the_page_of_rules(capsys):
     names = {"__name__": __name__}
-    for block in re.findall(r"```python\n(.*?)```", (HERE.parents[1] / "docs/migrations.md").read_text(), re.DOTALL):
+    page = (HERE.parents[1] / "docs/migration-rules.md").read_text()
+    for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL):
         exec(block, names)
     assert "split addresses" in capsys.readouterr().err
