@@ -17,7 +17,8 @@ import msgspec
 from pynori import limits
 from pynori.api.column_kinds import may_have_decimals, member_kind
 from pynori.api.document import METADATA, decode, members_of
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import dumpers, shapes
+from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.shapes import FieldShape
 from pynori.api.mapping.vector import as_vector
 from pynori.api.models import no_such_field
@@ -58,7 +59,7 @@ def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, l
     columns = declared_columns | {
         name: _with_decimals(documents, kind, name, values)
         for name, values in stored_columns.items()
-        if name not in declared_columns and not name[1:].endswith(codec.CLASS)
+        if name not in declared_columns and not name[1:].endswith(CLASS)
     }
     return with_ids(ids, columns) if any(ids) else columns
 
@@ -69,7 +70,7 @@ def _complete_column(
     """Return the values of a field with exact decimals, and with its default where a document lacks the field."""
     values = _with_decimals(documents, kind, field.name, values or [None] * len(documents))
     shape = shapes.shape_of(kind)
-    if shape is None or None not in values or (default := codec.default_of(shape, field)) in (None, msgspec.UNSET):
+    if shape is None or None not in values or (default := dumpers.default_of(shape, field)) in (None, msgspec.UNSET):
         return values
     pairs = zip(values, documents, strict=True)
     return [default if value is None and field.name not in members_of(text) else value for value, text in pairs]

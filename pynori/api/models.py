@@ -38,13 +38,13 @@ from pynori.api.document import (
     members_of,
     unwritable,
 )
-from pynori.api.mapping import codec, relatives, shapes
+from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
-from pynori.api.mapping.marks import marks_in_root
+from pynori.api.mapping.marks import CLASS, marks_in_root
 from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.reading_back import Reading, read_back, shown_text, with_omitted_defaults
@@ -88,7 +88,7 @@ class Model(Generic[T]):
         if len(self.shapes) != 1 or self._other_class_name(stored) is None:
             return self.read(stored)
         members = members_of(stored.json)
-        members.pop(codec.CLASS, None)
+        members.pop(CLASS, None)
         return self.read(ReceivedDocument.written(stored, to_json(members)))
 
     def _other_class_name(self, stored: Stored) -> str | None:
@@ -298,8 +298,8 @@ class ClassModel(Model[T]):
                     "the class must be a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, "
                     f"got {getattr(kind, '__name__', kind)}"
                 )
-            self._load, self._dump = codec.loader_of(kind), codec.dumper_of(kind)
-            self._form = codec.current_form_of(kind)
+            self._load, self._dump = loaders.loader_of(kind), dumpers.dumper_of(kind)
+            self._form = loaders.current_form_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
         if len(self.shapes) > 1:
@@ -369,7 +369,7 @@ class ClassModel(Model[T]):
             return current
         members = members_of(current)
         for name, text in written.items():
-            if name not in (codec.CLASS, METADATA) and members.get(name) != text:
+            if name not in (CLASS, METADATA) and members.get(name) != text:
                 members[name] = shown_text(members.get(name), text, self._has_sets)
         return to_json(members)
 
@@ -430,7 +430,7 @@ class ClassModel(Model[T]):
 
     def unknown_mark(self, stored: Stored) -> str | None:
         mark = self._other_class_name(stored)
-        if mark is None or codec.CLASS in self.shapes[0].by_name or self.shapes[0].root is not None:
+        if mark is None or CLASS in self.shapes[0].by_name or self.shapes[0].root is not None:
             return None
         return None if self.belongs_to_other_class(stored) else mark
 
@@ -438,7 +438,7 @@ class ClassModel(Model[T]):
         """Return the name in a document's `@class`, or None if there is none or it is one of this model's classes."""
         if stored.json.find(b'"@class"') < 0:
             return None
-        name = decode(bytes(members_of(stored.json).get(codec.CLASS, b"null")))
+        name = decode(bytes(members_of(stored.json).get(CLASS, b"null")))
         return name if isinstance(name, str) and name not in self.own_names() else None
 
     def relatives(self) -> set[str]:
@@ -546,7 +546,7 @@ class ClassModel(Model[T]):
         try:
             self._require_good_aliases()
             if self._self_serializing_class is None:
-                dump = None if codec.needs_no_dumper(self.shapes[0]) else self._dump
+                dump = None if dumpers.needs_no_dumper(self.shapes[0]) else self._dump
                 texts = list(map(to_json, values if dump is None else map(dump, values)))
             else:
                 texts = [_object_text(value, self._dump, writes_itself=True) for value in values]
@@ -686,8 +686,8 @@ class ClassModel(Model[T]):
         merged = stored | new_members
         _drop_other_names(merged, target_fields, document_shape or self.shapes[0])
         for field in target_fields:  # `NAME@class` has the dtype of an array, and must describe the new value.
-            merged.pop(field.name + codec.CLASS, None)
-            merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
+            merged.pop(field.name + CLASS, None)
+            merged |= members_of(to_json(dumpers.dtype_member(field, fields[field.attribute])))
         if not all(member.is_passive for member in self._family()):
             merged = self._upgraded(stored, merged, target_fields, id)
         read_value = self._build_object(merged, id, _describe_updated(id))
@@ -785,7 +785,7 @@ class ClassModel(Model[T]):
         if not field.is_stored:
             raise InvalidArgument(f"{self._title} excludes its field '{field.attribute}' from what is stored")
         try:
-            text = codec.field_text(self.shapes[0], field, value)
+            text = dumpers.field_text(self.shapes[0], field, value)
         except (TypeError, ValueError, RecursionError) as error:
             raise unwritable(f"{error} - in `{field.attribute}`") from error
         has_bytes = self.shapes[0].library == "pydantic" and bytes in shapes.types_within(field.kind)
@@ -868,7 +868,8 @@ def register_type(kind: type[T], encode: Callable[[T], Any], decode: Callable[[A
     CUSTOM_TYPES[kind] = CustomType(encode, decode)
     _class_model.cache_clear()
     _field_loaders.clear()
-    codec.forget_codecs()
+    dumpers.forget_dumpers()
+    loaders.forget_loaders()
 
 
 def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
@@ -885,13 +886,13 @@ def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
 
 # The key is the `id()` of the field, whose type may have no hash. The entry keeps the field alive, so that no other
 # object can get that id.
-_field_loaders: LruCache[int, tuple[FieldShape, codec.Loader]] = LruCache(shapes.CLASSES_CACHED)
+_field_loaders: LruCache[int, tuple[FieldShape, loaders.Loader]] = LruCache(shapes.CLASSES_CACHED)
 
 
-def field_loader(field: FieldShape) -> codec.Loader:
+def field_loader(field: FieldShape) -> loaders.Loader:
     """Return the cached function that parses JSON into a value of this field."""
     if (entry := _field_loaders.get(id(field))) is None:
-        entry = field, codec.loader_of(field.kind)
+        entry = field, loaders.loader_of(field.kind)
         _field_loaders.put(id(field), entry)
     return entry[1]
 
@@ -924,7 +925,7 @@ def _is_simple(kind: Any) -> bool:
     )
 
 
-def _object_text(value: Any, dump: codec.Dumper | None, writes_itself: bool = False) -> bytes:
+def _object_text(value: Any, dump: dumpers.Dumper | None, writes_itself: bool = False) -> bytes:
     """Return the JSON of a value, which must be an object. With `writes_itself`, pydantic's serializer may be used."""
     try:
         prepared = value if dump is None else dump(value)

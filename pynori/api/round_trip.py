@@ -31,6 +31,7 @@ from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, 
 from pynori.api.documents import Documents
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.origins import Origin
@@ -163,7 +164,7 @@ class RowTarget:
     def members_for(self, row: Row) -> Members:
         """Return the properties without those that have no column. A value under a former name gets its field's."""
         columns = {*row, *(self._path_of(column)[0] for column in row)}
-        kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(codec.CLASS)}
+        kept = {name: text for name, text in self.members.items() if name in columns or name.endswith(CLASS)}
         if not self._fields or len(kept) == len(self.members):
             return kept
         remaining = self._show_members(kept)

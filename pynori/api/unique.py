@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.backend import Backend, Load
 from pynori.api.document import Members, members_of
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import dumpers, shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.unique_values import quick_value_of
@@ -188,7 +188,7 @@ def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, 
         if name in written:
             completed[name] = written[name]
         elif (value := shape.value_of(record, field)) is not msgspec.UNSET:
-            completed[name] = msgspec.Raw(codec.field_text(shape, field, value))
+            completed[name] = msgspec.Raw(dumpers.field_text(shape, field, value))
     return completed
 
 

@@ -26,7 +26,7 @@ from pynori.api.backend import Command
 from pynori.api.connected import Connected
 from pynori.api.document import Members, members_of
 from pynori.api.documents import Documents
-from pynori.api.mapping import codec
+from pynori.api.mapping import dumpers
 from pynori.api.mapping.shapes import Shape
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
@@ -59,7 +59,7 @@ class ReadingCheck:
         self._fields = fields = rule.fields
         self._paths = dict(zip(fields, paths, strict=True))
         self._shapes = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
-        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in self._shapes.items()}
+        defaults = {name: dumpers.default_of(shape, shape.by_name[name]) for name, shape in self._shapes.items()}
         self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
         if len(self._shapes) < len(fields):  # a nested field or that of a subclass, which other documents do not have
             self.defaults = {}
@@ -151,7 +151,7 @@ class ReadingCheck:
     def _text_of(self, name: str, value: Any) -> bytes:
         if (shape := self._shapes.get(name)) is None:
             return to_json(value if isinstance(value, Decimal) else stored_form(self._paths[name], value))
-        return codec.field_text(shape, shape.by_name[name], value)
+        return dumpers.field_text(shape, shape.by_name[name], value)
 
     def _field_key(self, name: str, text: bytes) -> Hashable:
         path = self._rule.paths[self._fields.index(name)]
@@ -242,7 +242,7 @@ def _stored_default(shape: Shape, name: str) -> bytes | None:
     assert field.default is not None
     default = field.default()
     if shape.library != "pydantic":
-        return codec.field_text(shape, field, default)
+        return dumpers.field_text(shape, field, default)
     info = shape.of.model_fields[field.attribute]
     config = shape.of.model_config
     is_validated = config.get("validate_default") if info.validate_default is None else info.validate_default

@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of, type_of_value
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import dumpers, shapes
 from pynori.api.mapping.marks import sole_shape_marked
 from pynori.api.mapping.shapes import CLASSES_CACHED
 from pynori.api.models import Model, model_of
@@ -114,8 +114,8 @@ def _with_defaults(kind: Any) -> Any:
     fields: list[Any] = []
     for position, field in enumerate(shape.fields):
         default: Any = msgspec.UNSET
-        if field.default is not None and codec.default_of(shape, field) is not msgspec.UNSET:
-            default = msgspec.Raw(codec.field_text(shape, field, field.default()))
+        if field.default is not None and dumpers.default_of(shape, field) is not msgspec.UNSET:
+            default = msgspec.Raw(dumpers.field_text(shape, field, field.default()))
         fields.append((f"field{position}", _with_defaults(field.kind), msgspec.field(name=field.name, default=default)))
     fields.append(("metadata", msgspec.Raw, msgspec.field(name=METADATA, default=msgspec.UNSET)))
     return msgspec.defstruct("Completed", fields, forbid_unknown_fields=True, gc=False) | None

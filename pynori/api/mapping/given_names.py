@@ -1,7 +1,7 @@
 """Decides which field of a class gets each value of a dict, or of an object of another class.
 
 **Invariant:** a value whose attribute or stored name names a field of the class reaches that field. A name under which
-the class reads documents comes first. Every write applies this through its dumper (`codec.py`), at any depth.
+the class reads documents comes first. Every write applies this through its dumper (`dumpers.py`), at any depth.
 A class whose validator reads the given names gets them unchanged.
 """
 

@@ -1,6 +1,6 @@
 """Derives a JSON Schema from a class.
 
-The schema describes the form in which `codec.py` stores objects, which differs from what the schemas of msgspec and
+The schema describes the form in which `dumpers.py` stores objects, which differs from what the schemas of msgspec and
 pydantic describe. It must accept every object that can be stored, so it is permissive wherever there is doubt. If the
 program decides the stored form, as with a serializer or a registered type, the schema is `{}`, which accepts any value.
 Additional properties are always allowed, because subclasses and `@class` need them.

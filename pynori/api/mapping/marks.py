@@ -21,6 +21,7 @@ from pynori.api.mapping.relatives import has_class_named, is_view_of, relatives_
 from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
 
 CLASS = "@class"
+CLASS_SUFFIX = b'@class"'  # Searching JSON for this finds both `@class` and `NAME@class`.
 
 
 def shape_marked(declared: Sequence[Shape], mark: Any, names: Collection[str]) -> Shape:

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 from pynori.api.document import Members, members_of
-from pynori.api.mapping.codec import CLASS
+from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.origins import Origin, corresponds, is_list, is_object, texts_of_items
 from pynori.api.values import to_json
 

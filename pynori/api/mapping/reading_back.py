@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.document import Members, decode, members_of
-from pynori.api.mapping.codec import field_text
+from pynori.api.mapping.dumpers import field_text
 from pynori.api.mapping.merging import with_renewed
 from pynori.api.mapping.origins import Origin, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of

@@ -15,8 +15,8 @@ from operator import is_
 from typing import Any, Final
 
 from pynori.api.document import METADATA, Document, as_stored, encode, unwritable
-from pynori.api.mapping.codec import dump_record, has_struct_tag
 from pynori.api.mapping.contents import shapes_within
+from pynori.api.mapping.dumpers import dump_record, has_struct_tag
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.relatives import has_base

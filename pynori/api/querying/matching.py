@@ -32,7 +32,7 @@ from pynori.api import queries
 from pynori.api.backend import Load, Query, Question
 from pynori.api.documents import Documents
 from pynori.api.edit_types import NeedsClient
-from pynori.api.mapping.codec import CLASS
+from pynori.api.mapping.marks import CLASS
 from pynori.api.names import folded, quoted
 from pynori.api.options import Options
 from pynori.api.query_guards import QueryGuards

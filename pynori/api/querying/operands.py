@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from pynori.api.document import decode
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import codec, dumpers, loaders, shapes
 from pynori.api.querying.paths import LISTS, FieldPath
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
@@ -88,14 +88,14 @@ def operand_under(path: FieldPath, operand: Any) -> Any:
     with suppress(InvalidArgument):
         return operand_for(path, operand, kind)
     with suppress(*codec.MISFITS):
-        return path.as_held(codec.loader_of(kind)(to_json(operand)))
+        return path.as_held(loaders.loader_of(kind)(to_json(operand)))
     return operand
 
 
 def _as_read(value: object, kind: Any, path: FieldPath) -> Any:
     """Return what `get` would give for a value that `put` has stored under this type. Raises one of MISFITS."""
-    dumper = codec.dumper_of(kind, path.writer)
-    return codec.loader_of(kind)(to_json(dumper(value) if dumper else value))
+    dumper = dumpers.dumper_of(kind, path.writer)
+    return loaders.loader_of(kind)(to_json(dumper(value) if dumper else value))
 
 
 def _untyped(value: object, path: FieldPath) -> Any:

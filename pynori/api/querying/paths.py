@@ -29,7 +29,7 @@ from uuid import UUID
 import msgspec
 
 from pynori.api.document import METADATA, Document
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import codec, dumpers, shapes
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import ID_FIELDS, no_such_field
@@ -692,5 +692,5 @@ def stored_form(path: FieldPath, value: Any) -> Any:
     if path.writer is not None and not isinstance(value, bytes) and not registered(type(value)):
         return sys.modules["pydantic_core"].to_jsonable_python(value)
     kind = shapes.item_of(shapes.sole(path.kind)) if path.is_list else path.kind
-    dumper = codec.dumper_of(kind, path.writer)
+    dumper = dumpers.dumper_of(kind, path.writer)
     return msgspec.json.decode(to_json(value if dumper is None else dumper(value)))

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori.api.mapping import codec, shapes
+from pynori.api.mapping import codec, dumpers, shapes
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
@@ -310,7 +310,7 @@ class _Names:
                 return
             if field.attribute in ("id", "Id") and not depth:
                 return
-            value = codec.default_of(declared[0], field)
+            value = dumpers.default_of(declared[0], field)
             for name in path.parts[index + 1 :]:
                 value = value.get(name, msgspec.UNSET) if isinstance(value, dict) else msgspec.UNSET
             if value is not msgspec.UNSET:

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from pynori import limits
 from pynori.api.backend import Command, Transaction, pause_ms
 from pynori.api.document import METADATA, Members, body_of, members_of, stored_members
-from pynori.api.mapping.codec import CLASS
 from pynori.api.mapping.identities import holds_objects
+from pynori.api.mapping.marks import CLASS
 from pynori.api.querying import ordering
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, next_count
