@@ -13,10 +13,11 @@ from typing import Any, Self
 
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.connected import Connected
-from pynori.api.document import encode_for, in_collection, members_of
+from pynori.api.document import in_collection, members_of
 from pynori.api.names import folded
 from pynori.api.records import Written, metadata_of
 from pynori.api.unanswered import is_refusal
+from pynori.api.untyped import encode_for
 from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError
 
 _COMMITTED = "the batch is already committed. Start a new batch."

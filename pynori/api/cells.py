@@ -22,6 +22,7 @@ import msgspec
 from pynori.api.document import METADATA, decode, members_of, unwritable
 from pynori.api.precise_times import PreciseTime
 from pynori.api.spellings import pair_items, with_stored_numbers
+from pynori.api.untyped import encode_untyped
 from pynori.api.values import moment_of, to_json
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -288,7 +289,7 @@ def is_json(cell: Any) -> bool:
 def json_of(value: Any) -> msgspec.Raw:
     """Return the JSON of a value. Raises InvalidArgument."""
     try:
-        return msgspec.Raw(to_json(value))
+        return msgspec.Raw(encode_untyped(value))
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
 

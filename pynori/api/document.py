@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.api.names import collection_of_id, plural
 from pynori.api.spellings import has_inexact_floats, source_of, with_stored_numbers
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
@@ -238,56 +237,6 @@ def with_metadata(body: bytes, name: str, value: str | None) -> bytes:
 
 def in_collection(body: bytes, collection: str) -> bytes:
     return with_metadata(body, "@collection", None if collection == "@empty" else collection)
-
-
-def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview:
-    """Return the JSON of a mapping or of an object of a supported class. A value that is already JSON is not changed.
-
-    Raises InvalidArgument if the value is not an object, or if a part of it cannot be written as JSON.
-    """
-    return encode_for(None, value, collection)[0]
-
-
-def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool]:
-    """Encode a value as `encode` does. Return its JSON, and whether neither the caller nor the value names a
-    collection.
-
-    In that case, if an id is given, the collection is guessed from the value's class, or for a mapping from the id.
-    """
-    if isinstance(value, _TEXTS):
-        if collection is not None:
-            raise InvalidArgument(
-                'collection= cannot be used with a JSON string. Put it in the JSON: {"@metadata":{"@collection":"..."}}'
-            )
-        text = value if type(value) is bytes else value.encode() if isinstance(value, str) else bytes(value)
-        return text, text.rfind(b'"@collection"') < 0
-    try:
-        is_mapping = isinstance(value, _MAPPINGS)
-        body = dict(value if type(value) is dict else as_stored(value)) if is_mapping else _members_of_object(value)
-        if body is None:
-            raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
-        if isinstance(value, Document) and value.metadata:
-            body[METADATA] = _without(value.metadata, OF_ONE_READ)
-        metadata = body.get(METADATA) or {}
-        is_unnamed = collection is None and "@collection" not in metadata
-        if is_unnamed and id is not None:
-            collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
-        if collection is not None:
-            body[METADATA] = {**metadata, "@collection": collection}
-        return to_json(body), is_unnamed
-    except (TypeError, ValueError, RecursionError) as error:
-        raise unwritable(error) from error
-
-
-_TEXTS = (bytes, bytearray, memoryview, str)
-_MAPPINGS = (dict, Mapping)  # `isinstance` is much faster for dict than for Mapping.
-
-
-def _members_of_object(value: Any) -> Members | None:
-    if not (text := to_json(value)).startswith(b"{"):
-        return None
-    members = members_of(text)
-    return members | {METADATA: decode(bytes(members[METADATA]))} if METADATA in members else members
 
 
 def unwritable(error: Exception | str) -> InvalidArgument:

@@ -53,6 +53,7 @@ from pynori.api.mapping.survival import loss_of
 from pynori.api.mapping.upgrades import with_upgraded_fields
 from pynori.api.names import NAMES_CACHED, folded, plural
 from pynori.api.records import ReceivedDocument
+from pynori.api.untyped import encode_all_untyped, encode_untyped
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.threadsafe.cache import LruCache
@@ -168,7 +169,7 @@ class Model(Generic[T]):
         if set(map(type, values)) != {dict} or not all(values) or any(map(contains, values, repeat(METADATA))):
             return None
         try:
-            return list(map(to_json, values))
+            return encode_all_untyped(values)
         except Exception:  # Storing them one by one raises it again, for the right value.
             return None
 
@@ -929,10 +930,10 @@ def _object_text(value: Any, dump: dumpers.Dumper | None, writes_itself: bool = 
     """Return the JSON of a value, which must be an object. With `writes_itself`, pydantic's serializer may be used."""
     try:
         prepared = value if dump is None else dump(value)
-        uses_pydantic = writes_itself and prepared is value
-        text: bytes = (
-            value.model_dump_json(by_alias=True, round_trip=True).encode() if uses_pydantic else to_json(prepared)
-        )
+        if writes_itself and prepared is value:
+            text: bytes = value.model_dump_json(by_alias=True, round_trip=True).encode()
+        else:
+            text = encode_untyped(value) if dump is None else to_json(prepared)
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(f"{error}{_unwritable_field_hint(value, error)}") from error
     if not text.startswith(b"{"):

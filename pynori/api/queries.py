@@ -21,7 +21,8 @@ import msgspec
 from pynori.api.backend import Query
 from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
-from pynori.api.values import plain, to_json
+from pynori.api.untyped import encode_untyped
+from pynori.api.values import plain
 from pynori.documents.wire import SCAN_UNLESS_TIED, SHARD_CONTEXT, QueryBody
 from pynori.errors import InvalidArgument, InvalidQuery
 
@@ -101,9 +102,9 @@ def request(
         text.encode()  # This refuses a surrogate.
         values = b"null"
         with contextlib.suppress(ValueError):  # an infinite Decimal
-            values = to_json(parameters)
+            values = encode_untyped(parameters)
         if _DOUBTFUL.search(values):
-            values = to_json({name: _comparable(each, name, text) for name, each in parameters.items()})
+            values = encode_untyped({name: _comparable(each, name, text) for name, each in parameters.items()})
         is_exact = any(map(_has_long_decimal, parameters.values()))
         return unchecked_request(text, msgspec.Raw(values), options, page_size, start, is_exact)
     except (TypeError, ValueError, RecursionError) as error:

@@ -36,6 +36,18 @@ class StoredFloat(float):
         return self.text  # pydantic, among others, makes a Decimal from the string of a float.
 
 
+def _read_float(text: str) -> float:
+    value = float(text)
+    if repr(value) == text and "e" not in text:  # The encoder spells exponents otherwise than `repr`.
+        return value
+    stored = StoredFloat(value)
+    stored.text = text
+    return stored
+
+
+decode_with_texts = msgspec.json.Decoder(float_hook=_read_float).decode
+
+
 CUSTOM_TYPES: dict[type, CustomType] = {}
 
 

@@ -124,3 +124,19 @@ def test_a_marked_sibling_is_no_view(memory):
     assert payments.where().sum(payments.fields.amount) == 100
     assert payments.where().update(amount=0) == payments.where().delete() == 1
     assert list(entries) == [refund(30)]
+
+
+def test_the_validator_of_a_parent_gets_the_given_names_of_a_nested_object(memory):
+    class Price(pydantic.BaseModel):
+        amount: int = pydantic.Field(alias="cents")
+
+    class Offer(pydantic.BaseModel):
+        price: Price
+
+        @pydantic.field_validator("price", mode="before")
+        @classmethod
+        def convert_euros(cls, price):
+            return {"cents": price["amount"] * 100} if "amount" in price else price
+
+    offers = memory.collection(Offer)
+    assert offers[offers.put({"price": {"amount": 3}})].price.amount == 300

@@ -29,7 +29,15 @@ from pynori.api.mapping.codec import (
 )
 from pynori.api.mapping.contents import content_of, is_named_tuple, shapes_within
 from pynori.api.mapping.equality import let_vectors_compare
-from pynori.api.mapping.given_names import Matched, has_matched, match_keys, match_names, omissible_values, rename
+from pynori.api.mapping.given_names import (
+    Matched,
+    has_matched,
+    match_keys,
+    match_names,
+    omissible_values,
+    reads_given_value,
+    rename,
+)
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.layouts import layout_of
 from pynori.api.mapping.loaders import loader_of
@@ -264,6 +272,8 @@ def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
     dumper = dumper_of(field.kind, shape)
     if dumper is None:
         return None
+    if reads_given_value(shape, field):
+        dumper = partial(_dump_with_given_names, dumper)
     kinds = list(types_within(field.kind))
     if not (shape.root or any(is_named_tuple(kind) or (shape_of(kind) and get_args(kind)) for kind in kinds)):
         return dumper
@@ -284,6 +294,10 @@ def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
         return value
 
     return dump
+
+
+def _dump_with_given_names(dumper: Dumper, value: Any) -> Any:
+    return _if_unmatched(value, dumper(value))
 
 
 def _keeps_scalars(value: Any, loaded: Any) -> bool:

@@ -2,7 +2,7 @@
 
 **Invariant:** a value whose attribute or stored name names a field of the class reaches that field. A name under which
 the class reads documents comes first. Every write applies this through its dumper (`dumpers.py`), at any depth.
-A class whose validator reads the given names gets them unchanged.
+A class whose validator reads the given names gets them unchanged, also those of the objects inside.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from pynori.api.mapping.shapes import Shape, bare
+from pynori.api.mapping.shapes import FieldShape, Shape, bare
 
 
 class Matched(dict[str, Any]):
@@ -50,6 +50,18 @@ def _reads_given_names(shape: Shape) -> bool:
     decorators = shape.of.__pydantic_decorators__
     validators = [*decorators.model_validators.values(), *decorators.root_validators.values()]
     return any(validator.info.mode != "after" for validator in validators)
+
+
+def reads_given_value(shape: Shape, field: FieldShape) -> bool:
+    """Return whether a validator of a pydantic model gets a field's value before the class of that field does."""
+    if shape.library != "pydantic":
+        return False
+    decorators = shape.of.__pydantic_decorators__
+    for validator in (*decorators.field_validators.values(), *decorators.validators.values()):
+        if validator.info.mode != "after" and not {field.attribute, "*"}.isdisjoint(validator.info.fields):
+            return True
+    notes = repr([shape.of.model_fields[field.attribute].metadata, field.kind])
+    return _reads_given_names(shape) or any(f"{mode}Validator(" in notes for mode in ("Before", "Wrap", "Plain"))
 
 
 def match_keys(union: Sequence[Shape], target: Shape, value: Any) -> Any:

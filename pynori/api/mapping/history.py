@@ -17,6 +17,7 @@ Class = TypeVar("Class", bound=type)
 _MARKS: Final = "__pynori_marks__"
 _GENERIC_MARKS_MAX = 1_024  # The marks of the arguments of a generic class multiply.
 marked_classes: SharedWeakSet[type] = SharedWeakSet()
+has_marked_classes = False  # It is only ever set. Writes of dicts look for instances from then on.
 
 
 class Formerly:
@@ -45,7 +46,7 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
     """Return a class decorator that sets what documents store in `@class`, in place of the name of the class.
 
     Example: `@pynori.marked("user-created", formerly=["Created"])`. Subclasses do not inherit the mark.
-    A typed collection stores the mark wherever an annotation names the class, even outside a union.
+    Every write of an instance stores the mark, even outside a union or a typed collection.
 
     Args:
         mark: The mark to store.
@@ -56,6 +57,8 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
         raise InvalidArgument(f'marked() expects strings, as in @pynori.marked("name"), got {marks!r:.60}')
 
     def decorate(kind: Class) -> Class:
+        global has_marked_classes
+        has_marked_classes = True
         setattr(kind, _MARKS, marks)
         marked_classes.add(kind)
         return kind

@@ -16,7 +16,6 @@ from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.history import MIGRATIONS, Record
-from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
@@ -26,7 +25,7 @@ from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import Change, Workspace, version_of
 from pynori.api.names import folded
 from pynori.api.records import Stored
-from pynori.api.values import to_json
+from pynori.api.values import decode_with_texts, to_json
 from pynori.errors import SchemaViolation
 from pynori.runtime.system.rand import SystemRand
 from pynori.schemas.schema import Schema, describe

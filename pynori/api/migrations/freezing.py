@@ -12,7 +12,7 @@ from collections import deque
 from typing import Any, NoReturn
 
 from pynori.api.document import Document
-from pynori.api.mapping.shapes import Shape, shape_of
+from pynori.api.mapping.instances import find_shape
 from pynori.errors import InvalidArgument
 
 
@@ -52,14 +52,6 @@ _FROZEN_CLASSES: dict[type, type] = {
 PLAIN_CLASSES: dict[type, type] = {_List: list, _Dict: dict, _FROZEN_CLASSES[_List]: list, _FROZEN_CLASSES[_Dict]: dict}
 _MUTABLE = (list, dict, set, deque)
 _LEAVES = frozenset((str, int, float, bool, type(None)))
-
-
-def find_shape(value: object) -> Shape | None:
-    """Return the shape of an object's class, or None if it has none or its annotations cannot be resolved."""
-    try:
-        return shape_of(type(value))
-    except NameError:
-        return None
 
 
 def children_of(value: Any) -> list[Any]:

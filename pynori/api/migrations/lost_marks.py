@@ -10,9 +10,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from pynori.api.document import Document
+from pynori.api.mapping.instances import SEQUENCES, find_shape, is_instance
 from pynori.api.mapping.marks import CLASS
-from pynori.api.migrations.class_marks import SEQUENCES, is_instance
-from pynori.api.migrations.freezing import find_shape
 
 Place = tuple[str, ...]
 

@@ -1,4 +1,4 @@
-"""Decodes documents so that a number which is only moved keeps its stored text."""
+"""Gives a migration's function the stored digits of the numbers that `decode_with_texts` has read."""
 
 from __future__ import annotations
 
@@ -9,25 +9,11 @@ from contextvars import ContextVar
 from decimal import Decimal
 from typing import Any
 
-import msgspec
-
 from pynori.api.values import StoredFloat
 from pynori.errors import InvalidArgument
 
 # Within `plain_floats`: by its `id()`, each plain float with the number that it stands for.
 _stand_ins = ContextVar[dict[int, tuple[float, StoredFloat]]]("stand_ins")
-
-
-def _read_float(text: str) -> float:
-    value = float(text)
-    if repr(value) == text and "e" not in text:  # The encoder spells exponents otherwise than `repr`.
-        return value
-    stored = StoredFloat(value)
-    stored.text = text
-    return stored
-
-
-decode_with_texts = msgspec.json.Decoder(float_hook=_read_float).decode
 
 
 def decimal_of(number: float | Decimal) -> Decimal:

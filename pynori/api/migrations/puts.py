@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from pynori.api.document import METADATA, Document
 from pynori.api.migrations.freezing import Freezer, children_of, containers_in
-from pynori.api.migrations.numbers import decode_with_texts
+from pynori.api.values import decode_with_texts
 from pynori.errors import InvalidArgument
 
 EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")

@@ -15,8 +15,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from pynori.api.migrations.freezing import PLAIN_CLASSES, Freezer
-from pynori.api.migrations.numbers import decode_with_texts
-from pynori.api.values import StoredFloat
+from pynori.api.values import StoredFloat, decode_with_texts
 from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin, unfrozen
 

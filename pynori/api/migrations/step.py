@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import Document, body_of
+from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
-from pynori.api.migrations.class_marks import mark_member
+from pynori.api.migrations.class_marks import always_needs_mark
 from pynori.api.migrations.puts import EXTENSIONS, FORMER_COLLECTIONS, Put
 from pynori.api.migrations.state import Entries, StepState, note_seen
 from pynori.api.migrations.workspace import Copy, Workspace
@@ -74,8 +75,8 @@ class MigrationStep:
             collection = copy.collection
         collection = _validate_collection(collection, id)
         needs_mark = copy.document is not None and copy.document.get(CLASS) is not None
-        is_described = not needs_mark and folded(collection) == folded(model.collection or "")
-        mark = {} if is_described else mark_member(value, needs_mark)
+        is_described = folded(collection) == folded(model.collection or "")
+        mark = mark_member(value) if needs_mark or (not is_described and always_needs_mark(type(value))) else {}
         writer = self._workspace.mark_writer
 
         def encode() -> bytes:

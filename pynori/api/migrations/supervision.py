@@ -11,9 +11,9 @@ from typing import NoReturn
 from pynori.api.connected import Connected, Running, running_transactions
 from pynori.api.document import decoder
 from pynori.api.expiries import Expiries
-from pynori.api.migrations.numbers import decode_with_texts
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
+from pynori.api.values import decode_with_texts
 from pynori.errors import InvalidArgument
 
 

@@ -18,19 +18,21 @@ from typing import Any, Final
 import msgspec
 
 from pynori.api.backend import Command, Transaction
-from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, encode, unwritable
+from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, unwritable
+from pynori.api.mapping.instances import is_instance
 from pynori.api.mapping.shapes import shape_of
-from pynori.api.migrations.class_marks import MarkWriter, is_instance
+from pynori.api.migrations.class_marks import MarkWriter
 from pynori.api.migrations.freezing import Freezer, make_freezable
 from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.lost_marks import StoredMarks
-from pynori.api.migrations.numbers import decode_with_texts, plain_floats
+from pynori.api.migrations.numbers import plain_floats
 from pynori.api.migrations.puts import EXTENSIONS, Puts
 from pynori.api.migrations.sources import Source
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.spellings import with_stored_numbers
-from pynori.api.values import to_json
+from pynori.api.untyped import encode
+from pynori.api.values import decode_with_texts, to_json
 from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 

@@ -1,0 +1,193 @@
+"""Writes and compares the instances that no annotation describes, as in a dict, in `db.put` or in a migration.
+
+**Invariant:** an instance of a `marked` class, or of a subclass of one, is stored with its mark by every writer, and
+the dumper of its class writes what is inside it. A value without such an instance is written by `to_json` alone.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator, Mapping, ValuesView
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from pynori.api.mapping.contents import shapes_within
+from pynori.api.mapping.dumpers import dump_record, has_struct_tag
+from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.marks import CLASS, CLASS_SUFFIX
+from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.values import StoredFloat, decode_with_texts, registered, to_json
+
+SEQUENCES: Final = (list, tuple, set, frozenset, deque, ValuesView)
+SCALARS: Final = frozenset((str, int, float, StoredFloat, bool, type(None)))
+MarkRule = Callable[[type], bool]  # whether the instances of a class need their mark
+
+
+def find_shape(value: object) -> Shape | None:
+    """Return the shape of an object's class, or None if it has none or its annotations cannot be resolved."""
+    try:
+        return shape_of(type(value))
+    except NameError:
+        return None
+
+
+def is_instance(value: object) -> bool:
+    return not isinstance(value, (dict, list, tuple)) and find_shape(value) is not None
+
+
+class _Part(NamedTuple):
+    """A value directly inside another. `place` is its key or index in the JSON of that one."""
+
+    place: Any
+    value: Any
+    field: FieldShape | None = None
+
+
+def _unwrap(value: Any) -> Any:
+    """Return the content of a pydantic root model, and any other value as it is."""
+    while getattr(type(value), "__pydantic_root_model__", False):
+        value = value.root
+    return value
+
+
+def _parts_of(value: Any, written: Any) -> Iterator[_Part]:
+    """Yield those parts of a value whose place in its decoded JSON is known."""
+    if not isinstance(written, dict | list) or registered(type(value)):
+        return
+    value = _unwrap(value)
+    if isinstance(written, list):
+        if isinstance(value, SEQUENCES) and len(value) == len(written):
+            yield from map(_Part, range(len(written)), value)
+    elif isinstance(value, Mapping):
+        if all(key in written for key in value):
+            yield from (_Part(key, part) for key, part in value.items())
+        elif len(value) == len(written) and type(value) is not OrderedDict:  # The libraries order that differently.
+            yield from map(_Part, list(written), value.values())
+    elif (shape := find_shape(value)) is not None:
+        for field in shape.fields:
+            if field.name in written and not field.is_custom and "Serializer(" not in repr(field.kind):
+                yield _Part(field.name, shape.value_of(value, field), field)
+        yield from (_Part(name, part) for name, part in _extras_of(value).items() if name in written)
+
+
+def _extras_of(instance: object) -> dict[str, Any]:
+    return getattr(instance, "__pydantic_extra__", None) or {}
+
+
+# ---------------------------------------------------------------- writing
+
+
+def add_declared_marks(value: object, text: bytes) -> bytes:
+    """Return the JSON `text` of a value with the marks of its `marked` classes."""
+    if not _holds_marked(value):
+        return text
+    return to_json(_add_marks(value, decode_with_texts(text), is_marked))
+
+
+def is_marked(kind: type) -> bool:
+    """Return whether a class or one of its bases declares a mark."""
+    return any(map(has_declared_mark, kind.__mro__))
+
+
+def _holds_marked(value: object) -> bool:
+    waiting: list[Any] = [value]
+    entered: set[int] = set()  # A field that is not stored as it is may close a cycle.
+    for part in waiting:
+        if type(part) in SCALARS or id(part) in entered:
+            continue
+        entered.add(id(part))
+        if isinstance(part, (dict, Mapping)):
+            waiting += part.values()
+        elif isinstance(part, SEQUENCES):
+            waiting += part
+        elif is_marked(type(part)):
+            return True
+        elif (shape := find_shape(part)) is not None:
+            waiting += (shape.value_of(part, field) for field in ([shape.root] if shape.root else shape.fields))
+            waiting += _extras_of(part).values()
+    return False
+
+
+def mark_member(instance: object) -> dict[str, str]:
+    """Return the property that names the class of an instance, or {} if its stored form has none."""
+    kind = type(instance)
+    shape = find_shape(instance)
+    if shape is None or shape.root is not None or has_struct_tag(kind) or registered(kind):
+        return {}
+    return {CLASS: marks_of(kind)[0]}
+
+
+def dump_instance(instance: object, needs_mark: bool, rule: MarkRule) -> Any:
+    """Return the decoded JSON of an instance, which need not be an object. `rule` applies to the instances inside."""
+    written = decode_with_texts(to_json(dump_record(instance)))
+    _mark_undescribed(instance, written, rule)
+    return _with_mark(instance, written) if needs_mark else written
+
+
+def _with_mark(instance: object, written: Any) -> Any:
+    return mark_member(instance) | written if isinstance(written, dict) else written
+
+
+def _mark_undescribed(value: Any, written: Any, rule: MarkRule) -> None:
+    """Add the marks that a dumper leaves out, because an annotation such as Any does not describe their instances."""
+    for part in _parts_of(value, written):
+        if _is_described(value, part):
+            _mark_undescribed(part.value, written[part.place], rule)
+        else:
+            written[part.place] = _add_marks(part.value, written[part.place], rule)
+
+
+def _is_described(holder: object, part: _Part) -> bool:
+    """Return whether an annotation names a class for a part of a value that is itself described."""
+    if type(part.value) in SCALARS or (shape := find_shape(holder)) is None:
+        return True
+    field = part.field or shape.root
+    with suppress(NameError):
+        return field is not None and any(shapes_within(field.kind))
+    return False
+
+
+def _add_marks(value: Any, written: Any, rule: MarkRule) -> Any:
+    """Return the decoded JSON of a value, in which only the instances that need marks are replaced."""
+    if not isinstance(written, dict | list):
+        return written
+    needs_mark = is_instance(value) and rule(type(value))
+    if is_instance(value):
+        with suppress(TypeError):  # It has a value that only the pydantic model around it can write.
+            dumped = dump_instance(value, needs_mark, rule)
+            return dumped if CLASS_SUFFIX in to_json(dumped) else written
+    for part in _parts_of(value, written):
+        written[part.place] = _add_marks(part.value, written[part.place], rule)
+    return _with_mark(value, written) if needs_mark else written
+
+
+# ---------------------------------------------------------------- comparing
+
+
+class _ComparedInstance(dict[str, Any]):
+    """The properties of an instance. It equals a stored object that has them, unless that has another class's mark."""
+
+    def __init__(self, properties: Mapping[str, Any], marks: tuple[str, ...]) -> None:
+        super().__init__(_without_marks(properties))
+        self._marks = (None, *marks)
+
+    def __eq__(self, stored: object) -> bool:
+        return isinstance(stored, dict) and stored.get(CLASS) in self._marks and dict(self) == _without_marks(stored)
+
+    def __ne__(self, stored: object) -> bool:
+        return not self == stored
+
+
+def _without_marks(properties: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: part for name, part in properties.items() if name != CLASS}
+
+
+def as_operand(value: Any, written: Any) -> Any:
+    """Return the decoded JSON of a value, in which each instance equals its stored form, marked or not."""
+    for part in _parts_of(value, written):
+        written[part.place] = as_operand(part.value, written[part.place])
+    if not isinstance(written, dict) or not is_instance(value):
+        return written
+    marks = (*marks_of(type(value)), *marks_of(type(_unwrap(value))))
+    has_own_property = CLASS in written and written[CLASS] not in marks
+    return written if has_own_property else _ComparedInstance(written, marks)

@@ -1,0 +1,77 @@
+"""Encodes the values that a program gives without a typed collection, as in `db.put`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from pynori.api.document import METADATA, OF_ONE_READ, Document, Members, as_stored, decode, members_of, unwritable
+from pynori.api.mapping import history
+from pynori.api.names import collection_of_id, plural
+from pynori.api.values import to_json
+from pynori.errors import InvalidArgument
+
+
+def encode_untyped(value: Any) -> bytes:
+    """Return the JSON of a value that no annotation describes, with the marks of its `marked` classes."""
+    text = to_json(value)
+    if not history.has_marked_classes or (type(value) is dict and text.find(b"{", 1) < 0):
+        return text
+    from pynori.api.mapping.instances import add_declared_marks  # slow to import
+
+    return add_declared_marks(value, text)
+
+
+def encode_all_untyped(values: Iterable[Any]) -> list[bytes]:
+    """As `encode_untyped`, without a call of Python code for each value unless a class is `marked`."""
+    return list(map(encode_untyped if history.has_marked_classes else to_json, values))
+
+
+def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview:
+    """Return the JSON of a mapping or of an object of a supported class. A value that is already JSON is not changed.
+
+    Raises InvalidArgument if the value is not an object, or if a part of it cannot be written as JSON.
+    """
+    return encode_for(None, value, collection)[0]
+
+
+def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool]:
+    """Encode a value as `encode` does. Return its JSON, and whether neither the caller nor the value names a
+    collection.
+
+    In that case, if an id is given, the collection is guessed from the value's class, or for a mapping from the id.
+    """
+    if isinstance(value, _TEXTS):
+        if collection is not None:
+            raise InvalidArgument(
+                'collection= cannot be used with a JSON string. Put it in the JSON: {"@metadata":{"@collection":"..."}}'
+            )
+        text = value if type(value) is bytes else value.encode() if isinstance(value, str) else bytes(value)
+        return text, text.rfind(b'"@collection"') < 0
+    try:
+        is_mapping = isinstance(value, _MAPPINGS)
+        body = dict(value if type(value) is dict else as_stored(value)) if is_mapping else _members_of_object(value)
+        if body is None:
+            raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
+        if isinstance(value, Document) and value.metadata:
+            body[METADATA] = {name: part for name, part in value.metadata.items() if name not in OF_ONE_READ}
+        metadata = body.get(METADATA) or {}
+        is_unnamed = collection is None and "@collection" not in metadata
+        if is_unnamed and id is not None:
+            collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
+        if collection is not None:
+            body[METADATA] = {**metadata, "@collection": collection}
+        return encode_untyped(body), is_unnamed
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(error) from error
+
+
+_TEXTS = (bytes, bytearray, memoryview, str)
+_MAPPINGS = (dict, Mapping)  # `isinstance` is much faster for dict than for Mapping.
+
+
+def _members_of_object(value: Any) -> Members | None:
+    if not (text := encode_untyped(value)).startswith(b"{"):
+        return None
+    members = members_of(text)
+    return members | {METADATA: decode(bytes(members[METADATA]))} if METADATA in members else members
