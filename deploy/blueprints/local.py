@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shlex
 import socket
 import subprocess
@@ -65,6 +66,11 @@ class Node:
         if self._process is not None:
             self._process.kill()
             self._process.wait()
+
+
+def has_document(node: Node, database: str, id: str) -> bool:
+    """Asks this very node, where a client would choose one."""
+    return bool(json.load(urllib.request.urlopen(f"{node.url}/databases/{database}/docs?id={id}"))["Results"][0])
 
 
 @contextlib.contextmanager

@@ -2,19 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import urllib.request
 
-from local import Node, free_address, nodes, run, wait_until
+from local import Node, free_address, has_document, nodes, run, wait_until
 
 import pynori
 import pynori.kv
-
-
-def has(node: Node, id: str) -> bool:
-    """Asks this very node, where a client would choose one."""
-    return bool(json.load(urllib.request.urlopen(f"{node.url}/databases/Shop/docs?id={id}"))["Results"][0])
-
 
 with nodes("zone-a", "zone-b", "zone-c") as cluster:
     seeds, grpc = ",".join(each.address for each in cluster), {each: free_address() for each in cluster}
@@ -36,11 +29,14 @@ with nodes("zone-a", "zone-b", "zone-c") as cluster:
 
         print("The first zone is lost.")
         first.kill()
-        wait_until("the other zones have the order", lambda: all(has(node, "orders/1") for node in cluster[1:]))
+        wait_until(
+            "the other zones have the order",
+            lambda: all(has_document(node, "Shop", "orders/1") for node in cluster[1:]),
+        )
         orders.put({"total": 20}, id="orders/2")
         wait_until("the key is still there", lambda: (found := keys.get("balance")) and found.value == b"10")
         keys.put("balance", "30")
 
         start(first)
-        wait_until("the first zone has caught up", lambda: has(first, "orders/2"))
+        wait_until("the first zone has caught up", lambda: has_document(first, "Shop", "orders/2"))
     wait_until("it serves the new value", lambda: urllib.request.urlopen(f"{first.url}/kv/balance").read() == b"30")

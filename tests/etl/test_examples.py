@@ -9,7 +9,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.mark.parametrize("name", ["order_reports", "write_behind"])
+@pytest.mark.parametrize("name", ["companion_documents", "order_reports", "write_behind"])
 def test_an_example_checks_itself(name):
     done = subprocess.run([sys.executable, ROOT / f"examples/etl/{name}.py"], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -54,7 +54,7 @@ def fetch(url, body=None, method=None, **options):
         return None
 
 
-@pytest.mark.parametrize("name", ["one_server", "three_zones", "two_sites"])
+@pytest.mark.parametrize("name", ["one_server", "three_zones", "five_nodes", "two_sites"])
 def test_a_blueprint_checks_itself(name):
     done = subprocess.run([sys.executable, DEPLOY / f"blueprints/{name}.py"], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
