@@ -28,105 +28,140 @@ validation:
   anchors: warn
 
 nav:
-  - Start here:
+  - Start:
       - Overview: index.md
       - install.md
       - tutorial.md
+      - application.md
       - concepts.md
-      - modelling.md
-      - changing-classes.md
-  - Guides to programming:
-      - python.md
-      - finding.md
-      - updating.md
-      - transactions.md
-      - python-testing.md
-      - expressions.md
-      - asyncio.md
-      - web.md
-      - RavenDB's clients: clients.md
-      - Settings from clients: client-settings.md
-      - Test drivers: test-drivers.md
-      - documents.md
-      - queries.md
-      - reports.md
-      - migrations.md
-      - slow-queries.md
-      - vectors.md
-      - time-series.md
-      - attachments.md
-      - counters.md
-      - revisions.md
-      - schemas.md
-      - compression.md
-      - expiration.md
-      - subscriptions.md
-      - key-value.md
-      - folders.md
-      - embedding.md
-      - studio.md
-      - exploring.md
-  - Guides to moving data:
-      - moving-data.md
-      - import.md
-      - dumps.md
-      - etl.md
-      - cdc.md
-      - etl-verify.md
+  - Guide:
+      - Python:
+          - python.md
+          - finding.md
+          - updating.md
+          - transactions.md
+          - changing-classes.md
+          - migrations.md
+          - asyncio.md
+          - web.md
+          - data-frames.md
+          - python-testing.md
+      - Common tasks:
+          - job-queue.md
+          - celery.md
+          - search.md
+          - monthly-report.md
+      - Queries:
+          - Queries in RQL: queries.md
+          - full-text.md
+          - vectors.md
+          - indexes.md
+          - slow-queries.md
+      - Features:
+          - modelling.md
+          - schemas.md
+          - attachments.md
+          - counters.md
+          - time-series.md
+          - revisions.md
+          - expiration.md
+          - subscriptions.md
+          - compression.md
+          - folders.md
+          - embedding.md
+          - Documents over HTTP: documents.md
+      - The Studio:
+          - studio.md
+          - exploring.md
+          - studio-administration.md
+      - From another database:
+          - from-sqlalchemy.md
+          - from-mongodb.md
+          - from-ravendb.md
+          - RavenDB's clients: clients.md
+          - RavenDB's dumps: dumps.md
+          - Test drivers: test-drivers.md
+      - Moving data:
+          - moving-data.md
+          - import.md
+          - etl.md
+          - etl-sql.md
+          - etl-parquet.md
+          - etl-queues.md
+          - etl-documents.md
+          - cdc.md
+          - etl-verify.md
   - Operations:
-      - production.md
-      - deployment.md
-      - operating.md
-      - cores.md
-      - cluster.md
-      - strong-conversion.md
-      - strong.md
-      - strong-requests.md
-      - sharding.md
-      - sharding-features.md
-      - eventual-shards.md
-      - key-value-operations.md
-      - studio-administration.md
-      - monitoring.md
-      - diagnosis.md
-      - maintenance.md
-      - backup.md
-      - restore.md
-      - disasters.md
-      - strong-operations.md
-      - tls.md
-      - security.md
-      - tokens.md
-      - encryption.md
-      - tenants.md
-      - drill.md
-      - upgrading.md
+      - Running a server:
+          - production.md
+          - deployment.md
+          - operating.md
+          - backup.md
+          - restore.md
+          - monitoring.md
+          - diagnosis.md
+          - cores.md
+          - upgrading.md
+      - Security:
+          - tls.md
+          - security.md
+          - tokens.md
+          - encryption.md
+          - tenants.md
+      - Clusters:
+          - cluster.md
+          - strong.md
+          - strong-conversion.md
+          - strong-operations.md
+          - replication.md
+          - sharding.md
+          - maintenance.md
+          - disasters.md
+          - drill.md
+      - Key-value service:
+          - key-value.md
+          - key-value-operations.md
+          - lsm.md
   - Reference:
-      - python-rules.md
-      - python-cluster-rules.md
-      - class-rules.md
-      - migration-rules.md
-      - python-reference.md
-      - expressions-reference.md
-      - asyncio-reference.md
-      - cli.md
-      - settings.md
-      - http.md
-      - metrics.md
-      - RQL grammar: repository/pynori/rql/GRAMMAR.md
-      - csharp.md
-      - javascript.md
-      - analyzers.md
-      - index-settings.md
-      - platforms.md
-      - performance.md
-      - census.md
-  - The project:
-      - Changelog: repository/CHANGELOG.md
-      - contributing.md
-      - Architecture: repository/ARCHITECTURE.md
-      - Extending: repository/EXTENDING.md
-      - Style: repository/STYLE.md
-      - testing.md
-      - benchmarks.md
-      - lsm.md
+      - APIs and settings:
+          - Python API: python-reference.md
+          - Expressions API: expressions-reference.md
+          - asyncio API: asyncio-reference.md
+          - cli.md
+          - settings.md
+          - http.md
+          - metrics.md
+          - index-settings.md
+          - Settings from clients: client-settings.md
+      - Exact rules:
+          - python-rules.md
+          - expressions.md
+          - class-rules.md
+          - migration-rules.md
+          - python-cluster-rules.md
+          - query-rules.md
+          - Reports in RQL: reports.md
+          - etl-rules.md
+          - cdc-rules.md
+          - cluster-rules.md
+          - strong-requests.md
+          - sharding-features.md
+          - eventual-shards.md
+      - Languages:
+          - RQL grammar: repository/pynori/rql/GRAMMAR.md
+          - csharp.md
+          - javascript.md
+          - analyzers.md
+      - Speed and platforms:
+          - performance.md
+          - census.md
+          - benchmarks.md
+          - platforms.md
+      - The project:
+          - Changelog: repository/CHANGELOG.md
+          - Roadmap: repository/ROADMAP.md
+          - contributing.md
+          - Architecture: repository/ARCHITECTURE.md
+          - Extending: repository/EXTENDING.md
+          - Style: repository/STYLE.md
+          - testing.md

@@ -27,7 +27,7 @@ from pynori.errors import Unavailable
 from pynori.server.tasks.etl.pipeline import Pipeline
 from tests.waiting import wait_until
 
-MANUAL = Path(__file__).parents[2] / "docs/etl.md"
+MANUAL = Path(__file__).parents[2] / "docs/etl-parquet.md"
 GOLDEN = Path(__file__).with_name("testdata")
 BY_CITY = "loadToOrders(partitionBy(['city', this.City]), { total: this.Total, at: this.At, lines: this.Lines })"
 

@@ -16,9 +16,11 @@ DEFAULT_URL = "http://127.0.0.1:8080"
 # it names an index or a collection that begins with a capital letter or @.
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
 SAMPLE_PAGES = (
-    "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "expiration",
-    "time-series", "revisions", "concepts", "modelling", "reports",
+    "documents", "queries", "full-text", "indexes", "query-rules", "analyzers", "csharp", "javascript", "clients",
+    "attachments", "counters", "expiration", "time-series", "revisions", "concepts", "modelling", "reports",
 )  # fmt: skip
+# The pages whose examples go on with the servers of another page.
+CONTINUED_BY = {"cluster": ("replication", "cluster-rules")}
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)
 # This precedes the commands of a page. It stops at the first error, ends background servers on exit, and defines
 # `ready`, which waits until a server responds.
@@ -42,12 +44,12 @@ def perform(commands: str, url: str, directory: Path) -> None:
     program.chmod(0o755)
     environment = {
         **os.environ,
-        "PATH": f"{program.parent}:{os.environ['PATH']}",
+        "PATH": f"{program.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         "PYTHONPATH": f"{ROOT}:{ROOT / 'ext'}",
         "PYNORI_URL": url,
     }
     script = ["bash", "-c", PRELUDE + commands]
-    done = subprocess.run(script, cwd=directory, env=environment, capture_output=True, text=True, timeout=120)
+    done = subprocess.run(script, cwd=directory, env=environment, capture_output=True, text=True, timeout=400)
     assert done.returncode == 0, f"{commands}\n{done.stdout}\n{done.stderr}"
 
 
@@ -90,7 +92,8 @@ def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
     """Its commands, which start their own servers, all end with 0."""
     port, rpc_port = free_port(), free_port()
     blocks = []
-    for _, block, _ in EXAMPLE.findall(page(name)):
+    text = "".join(map(page, (name, *CONTINUED_BY.get(name, ()))))
+    for _, block, _ in EXAMPLE.findall(text):
         blocks += [block, *(f"ready {url}" for url in SERVE.findall(block))]
     perform(
         "\n".join(blocks).replace(":8080", f":{port}").replace(":6000", f":{rpc_port}"),
