@@ -61,7 +61,7 @@ _UNKNOWN_ETAG: Final = -1
 # The functions that are known to read no other collection, in lower case.
 _LOCAL_FUNCTIONS: Final = frozenset((
     "avg", "boost", "count", "endswith", "exact", "exists", "facet", "id", "key", "max", "min", "pynori.holds",
-    "regex", "score", "search", "startswith", "sum", "vector.search",
+    "regex", "score", "search", "startswith", "sum", "unaccented", "vector.search",
     REPORT_FUNCTION, *OPERATORS, *REPORT_AGGREGATES, *REPORT_VALUES,
 ))  # fmt: skip
 

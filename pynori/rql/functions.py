@@ -121,6 +121,7 @@ _ROWS: Final = (
     _filter("regex", "a field and a string", Argument.FIELD, Argument.VALUE),
     _condition("search", "a field, a string, and optionally `and` or `or`",
                Argument.WORDS, Argument.VALUE, Argument.OTHER, optional=1),
+    _condition("unaccented", "a condition", Argument.CONDITION),
     _condition("lucene", "a field and a query in Lucene's syntax", Argument.WHOLE_OR_WORDS, Argument.VALUE),
     _condition("fuzzy", "a comparison with = and a similarity from 0 to 1", Argument.CONDITION, Argument.VALUE),
     _condition("proximity", "a search() and a maximum distance between words", Argument.CONDITION, Argument.VALUE),

@@ -44,6 +44,7 @@ EXAMPLES = {
 }
 # Arguments of functions that are particular about them; all others take EXAMPLES, or a field.
 ARGUMENTS = {
+    "unaccented": "search(Body, 'téa')",
     "boost": "Name = 'tea', 2", "fuzzy": "Name = 'tee', 0.5", "proximity": "search(Body, 'hot tea'), 2",
     "search": "Body, 'tea'", "spatial.circle": "5, 1, 1", "custom": "Name, 'Sorter'", "highlight": "Body, 20, 1",
     "explanations": "", "suggest": "Name, 'tee'", "spatial.wkt": "Spot", "spatial.distance": "Name, 'POINT(1 1)'",

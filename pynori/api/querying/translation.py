@@ -38,6 +38,7 @@ from pynori.rql.reports import is_report
 from pynori.runtime.reporting.callers import warn_caller
 
 ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_WRAPPERS = ("exact", "verbatim", "boost", "unaccented")  # the functions that take any condition
 
 
 class Gap(NamedTuple):
@@ -329,9 +330,9 @@ def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bo
     if isinstance(node, Comparison | Between | In) or is_text_test:
         if (path := ast.as_path(ast.children(node)[0])) is not None:
             yield node, is_exact, path
-    elif isinstance(node, And | Or | Not) or (isinstance(node, Call) and node.name in ("exact", "verbatim", "boost")):
+    elif isinstance(node, And | Or | Not) or (isinstance(node, Call) and node.name in _WRAPPERS):
         for child in ast.children(node):
-            yield from _tests_in(child, is_exact or (isinstance(node, Call) and node.name != "boost"))
+            yield from _tests_in(child, is_exact or (isinstance(node, Call) and node.name in ("exact", "verbatim")))
 
 
 def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:

@@ -27,6 +27,7 @@ from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEAR
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions, unescape
+from pynori.queries.match.spellings import find_phrases, find_spellings
 from pynori.queries.match.written import checked_part, written_as
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Comparison, Path, as_path, is_call
@@ -69,6 +70,7 @@ class FullText:
         self._patterns = patterns
         self._like = like
         self._factor = 1.0  # the product of the enclosing boosts; 0: the current match does not count in the score
+        self._ignores_accents = False  # within unaccented()
         self._tokens: dict[int, dict[str, float]] = {}  # weight of each token by field number
         # Matches with a constant score: the entries, their weight, and the field whose boosts apply (-1: none).
         self._constants: list[tuple[Matches, float, int]] = []
@@ -152,6 +154,16 @@ class FullText:
 
     # ---- search
 
+    @contextmanager
+    def unaccented(self) -> Iterator[None]:
+        """Searches inside this context match each word with any accents."""
+        before = self._ignores_accents
+        self._ignores_accents = True
+        try:
+            yield
+        finally:
+            self._ignores_accents = before
+
     def _search(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         field, texts, needs_all = self._search_parts(call, exact)
         if field is None:
@@ -195,11 +207,32 @@ class FullText:
         unescaped_part = _ESCAPED.sub("", piece)
         if not unescaped_part.strip("*"):
             return self._add_constant(self._snapshot.exists(field.number, within=within))
+        if self._ignores_accents and field.text:
+            return self._unaccented_prefix(field, piece, within, searched_words)
         searched_words.append(lower(unescape(piece)))
         matches = self._pattern(field, piece, within)
         # A question mark may also stand for itself, as in an address.
         words = None if "*" in unescaped_part else self._words(field, unescape(piece), within, searched_words)
         return matches if words is None else matches.union(words)
+
+    def _unaccented_prefix(
+        self, field: IndexField, piece: str, within: Matches | None, searched_words: list[str]
+    ) -> Matches:
+        if _is_pattern(piece.removesuffix("*")):
+            raise InvalidQuery(f"unaccented() takes a wildcard only at the end of a word, got '{piece[:60]}'")
+        word = self._pattern_of(field, piece).removesuffix("*")
+        prefixes = find_spellings(self._snapshot, field.number, word, is_prefix=True)
+        searched_words += [f"{prefix}*" for prefix in prefixes]
+        matches = Matches.union_all([self._snapshot.prefix(field.number, prefix, within=within) for prefix in prefixes])
+        self._charge_budget(len(matches))
+        return self._add_constant(matches, field)
+
+    def _unaccented_phrase(
+        self, field: IndexField, terms: Sequence[tuple[str, int]], within: Matches | None, searched_words: list[str]
+    ) -> Matches:
+        phrases = find_phrases(self._snapshot, field.number, terms)
+        searched_words += sorted({term for phrase in phrases for term, _ in phrase})
+        return Matches.union_all([self._phrase(field, phrase, 0, within) for phrase in jobs.checked(phrases)])
 
     def _words(self, field: IndexField, text: str, within: Matches | None, searched_words: list[str]) -> Matches | None:
         """Match a piece of a search that is not a pattern, and add its terms to `searched_words`."""
@@ -208,7 +241,12 @@ class FullText:
             return self._equal(field, text, within)
         terms = self._analyzer(field.name).terms(text)
         searched_words += [term for term, _ in terms]
-        matches = self._phrase(field, terms, 0, within) if terms else None
+        if not terms:
+            matches = None
+        elif self._ignores_accents:
+            matches = self._unaccented_phrase(field, terms, within, searched_words)
+        else:
+            matches = self._phrase(field, terms, 0, within)
         values = written_as(text)[1:]
         if not values:
             return matches

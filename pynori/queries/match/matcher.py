@@ -295,6 +295,10 @@ class Matcher:
         finally:
             self._is_verbatim = before
 
+    def _unaccented(self, call: Call, within: Matches | None, exact: bool) -> Matches:
+        with self._words.unaccented():
+            return self.match(call.arguments[0], within, exact)
+
     def _boost(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         factor = self._values.number(call.arguments[1], "the factor of boost()")
         return self._words.weigh(lambda: self.match(call.arguments[0], within, exact), factor)
@@ -363,6 +367,7 @@ class Matcher:
 CONDITIONS: Final[dict[str, Callable[[Matcher, Call, Matches | None, bool], Matches]]] = {
     "exact": Matcher._exact,
     "verbatim": Matcher._verbatim,
+    "unaccented": Matcher._unaccented,
     "boost": Matcher._boost,
     "intersect": Matcher._intersect,
     "exists": Matcher._exists,

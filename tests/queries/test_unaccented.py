@@ -1,0 +1,39 @@
+"""Tests `unaccented()`, within which a search ignores accents."""
+
+import random
+
+import pytest
+
+import pynori
+from pynori.errors import InvalidQuery
+from pynori.text.filters import fold
+
+SEED = 1
+
+
+def search(db: pynori.Database, text: str, condition: str = "unaccented(search(Name, '{}'))") -> set[str]:
+    return {person["Name"] for person in db.query(f"from People where {condition.format(text)}")}
+
+
+def test_words_and_prefixes_agree_with_plain_python() -> None:
+    chance = random.Random(SEED)
+    letters = [*"eéèsßzłlжё", "e\u0301"]
+    words = ["".join(chance.choices(letters, k=chance.randint(1, 4))) for _ in range(600)]
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name} for name in [*words, 1, None, "2024-01-01", "01:00:00"]])
+        for typed in [*words[:60], *map(fold, words[60:120])]:
+            assert search(db, typed) == {word for word in words if fold(word) == fold(typed)}
+            assert search(db, f"{typed}*") == {word for word in words if fold(word).startswith(fold(typed))}
+
+
+def test_phrases_capitals_and_other_conditions() -> None:
+    names = ["José Álvarez", "Alvarez, Jose", "İzmir", "ệ" * 200]
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name} for name in names])
+        assert search(db, '"jose alvarez"') == {"José Álvarez"}
+        assert search(db, "ÁLV*") == set(names[:2])
+        assert search(db, "izmir") == {"İzmir"}
+        assert search(db, names[3]) == {names[3]}
+        assert search(db, "jose", "unaccented(search(Name, '{0}')) and not search(Name, '{0}')") == {"José Álvarez"}
+        with pytest.raises(InvalidQuery, match="only at the end"):
+            search(db, "*varez")
