@@ -27,7 +27,7 @@ from pynori.api.backend import Backend
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
 from pynori.rql.outline import outline
-from pynori.runtime.files.studio_files import PAGE_FIELDS, START, page_files
+from pynori.runtime.files.studio_files import PAGE_FIELDS, START, find_file
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.rand import SystemRand
@@ -77,6 +77,8 @@ class Page(ThreadingTCPServer):
         route = unquote(path).removeprefix(f"/databases/{backend.name}")
         if route == "/collections/stats":
             return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}
+        if route == "/unique":
+            return {"Rules": backend.unique_rules(), "HasOneWriter": True}
         if route == "/queries":
             asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
             return msgspec.Raw(backend.ask_json(msgspec.json.encode(asked)))
@@ -136,7 +138,7 @@ class _Handler(BaseHTTPRequestHandler):
         if path == "/":
             cookie = f"{page.cookie}; HttpOnly; SameSite=Lax"
             self._send(302, b"", {"Location": page_path(page.backend.name), "Set-Cookie": cookie})
-        elif (file := page_files().get(path.removeprefix("/studio/"))) is not None:
+        elif (file := find_file(path.removeprefix("/studio/"), query.get("file", ""))) is not None:
             self._send(200, file.body, {"Content-Type": file.content_type.decode()})
         else:
             value = page.answer(path, query, body)

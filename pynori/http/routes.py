@@ -190,6 +190,7 @@ _ROWS: tuple[Route, ...] = (
     raw("POST", "/admin/secrets/distribute", keys.distribute, OPERATOR),
     Route("GET", "/admin/secrets/generate", keys.generate, OPERATOR),
     Route("GET", "/admin/shards", keyvalue_administration.status, OPERATOR),
+    Route("GET", "/admin/shards/namespaces", keyvalue.list_namespaces, OPERATOR),
     whole("POST", "/admin/shards/restore", keyvalue_administration.restore, OPERATOR),
     Route("DELETE", "/admin/shards/schedules", keyvalue_administration.delete_schedule, OPERATOR),
     Route("GET", "/admin/shards/schedules", keyvalue_administration.schedules, OPERATOR),

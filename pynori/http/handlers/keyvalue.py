@@ -146,6 +146,25 @@ def scan(request: Request) -> Deferred:
     return _deferred(request, "scan", begin, render, needs_upgrade=bool(namespace))
 
 
+def list_namespaces(request: Request) -> Deferred:
+    """Return the `Names` of the first namespaces that have keys, and in `HasMore` whether there are others."""
+
+    def begin(host: Host, done: Done) -> None:
+        service = request.server.kv
+        assert service is not None
+        if service.ready_host(needs_upgrade=True) is None:
+            done(None)  # There is no namespace before the upgrade, and a look at the list must not end that.
+        else:
+            host.namespaces.names(done, limit=limits.RPC_BATCH_KEYS_MAX)
+
+    def render(page: Page | None) -> Response:
+        if page is None:
+            return json_response({"Names": [], "HasMore": False})
+        return json_response({"Names": [name.decode("ascii") for name, _ in page.items], "HasMore": page.more})
+
+    return _deferred(request, "scan", begin, render, needs_upgrade=False)
+
+
 class _Write:
     """The key and the conditions of a put or a delete. Other query parameters than `parameters` are refused."""
 

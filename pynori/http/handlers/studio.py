@@ -21,7 +21,7 @@ from pynori.queries import by_query
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest, from_body
 from pynori.rql.ast import Query, is_call
-from pynori.runtime.files.studio_files import PAGE_FIELDS, START, page_files
+from pynori.runtime.files.studio_files import PAGE_FIELDS, START, find_file
 from pynori.server.base.bodies import TEXT, typed
 
 RULES = b"".join(field(name, value) for name, value in PAGE_FIELDS.items())
@@ -36,8 +36,8 @@ def start(request: Request) -> Response:
 
 
 def get(request: Request) -> Response:
-    """Return a file of the Studio."""
-    found = page_files().get(request.path.rpartition("/")[2])
+    """Return a file of the Studio. `/studio/manual?file=index.md` returns one of the manual."""
+    found = find_file(request.path.rpartition("/")[2], request.text("file"))
     if found is None:
         return Response(404)
     etag, content_type, body = found

@@ -1,17 +1,21 @@
-"""The built files of the Studio, and the header fields with which they are served."""
+"""The built files of the Studio, the manual, and the header fields with which they are served."""
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 from functools import cache
-from importlib import resources
+from pathlib import Path
 from typing import Final, NamedTuple
 
+_PACKAGE: Final = Path(__file__).parents[2]
 START: Final = "/studio/index.html"
 CONTENT_TYPES: Final = {
     "css": b"text/css; charset=utf-8",
     "html": b"text/html; charset=utf-8",
     "js": b"text/javascript; charset=utf-8",
+    "md": b"text/plain; charset=utf-8",
+    "png": b"image/png",
     "svg": b"image/svg+xml",
     "txt": b"text/plain; charset=utf-8",
 }
@@ -34,13 +38,31 @@ class PageFile(NamedTuple):
     body: bytes
 
 
+def find_file(name: str, manual_path: str) -> PageFile | None:
+    """Return the file for `/studio/NAME`, which for the name `manual` is the one at `manual_path` in the manual.
+
+    Requests are served only from two dictionaries, so they reach no other file.
+    """
+    return manual_files().get(manual_path) if name == "manual" else page_files().get(name)
+
+
 @cache
 def page_files() -> dict[str, PageFile]:
-    """Return the Studio's files by name. Requests are served only from this dictionary, so they reach no other file."""
-    found = {}
-    for each in resources.files("pynori").joinpath("studio", "dist").iterdir():
-        content_type = CONTENT_TYPES.get(each.name.rpartition(".")[2])
+    """Return the Studio's files by name."""
+    return dict(_read_files(_PACKAGE / "studio" / "dist"))
+
+
+@cache
+def manual_files() -> dict[str, PageFile]:
+    """Return the manual's files by path. setup.py copies them into the package, and a checkout has them in docs/."""
+    is_checkout = (_PACKAGE / "studio" / "src").is_dir()
+    return dict(_read_files(_PACKAGE.parent / "docs" if is_checkout else _PACKAGE / "manual"))
+
+
+def _read_files(folder: Path) -> Iterator[tuple[str, PageFile]]:
+    for path in folder.rglob("*.*"):
+        content_type = CONTENT_TYPES.get(path.suffix.removeprefix("."))
         if content_type is not None:
-            body = each.read_bytes()
-            found[each.name] = PageFile(hashlib.sha256(body).hexdigest()[:16], content_type, body)
-    return found
+            body = path.read_bytes()
+            etag = hashlib.sha256(body).hexdigest()[:16]
+            yield path.relative_to(folder).as_posix(), PageFile(etag, content_type, body)

@@ -4,6 +4,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { count } from "./format";
 import { hasText, orderCollections } from "./names";
 import { isOfDatabase, MENU_GROUPS, type MenuGroup, PAGES, type PageEntry } from "./pages";
+import { Icon } from "./parts/Icon";
 import { go, linkWithin, route } from "./route";
 import type { Collections } from "./server";
 import { may, recall, remember } from "./session";
@@ -69,6 +70,7 @@ function Pages({ entry, conflicts }: { entry?: PageEntry; conflicts?: number }) 
                 aria-current={page.page === current}
                 onClick={() => setOpenOnNarrow(undefined)}
               >
+                {page.icon && <Icon name={page.icon} />}
                 {page.title}
                 {badgeAmong([page])}
               </a>

@@ -6,8 +6,10 @@ import { ActiveAlerts, alertCount } from "./alerts";
 import { isConnected } from "./connection";
 import { DatabaseChoice } from "./DatabaseChoice";
 import { counted } from "./format";
+import { guideOf } from "./guides";
 import { isOfDatabase, PAGES, type PageEntry } from "./pages";
 import { Action } from "./parts/Action";
+import { Icon } from "./parts/Icon";
 import { History } from "./parts/performing";
 import { link, route } from "./route";
 import { Search } from "./Search";
@@ -47,7 +49,7 @@ function Menu({ entry }: { entry?: PageEntry }) {
   );
 }
 
-/** Shows the header with the server's menu, the choice of database, the search box and the Refresh button. */
+/** Shows the header with the server's menu, the choice of database, the search box, the guide and the Refresh button. */
 export function Head({ entry, database }: { entry?: PageEntry; database: string }) {
   // This counts how often a search was begun. The names of the databases are fetched again each time.
   const [searches, setSearches] = useState(0);
@@ -66,6 +68,18 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
       <Menu entry={entry} />
       {database && <DatabaseChoice entry={entry} database={database} names={names} onOpen={countSearch} />}
       <Search database={database} databases={names} onFocus={countSearch} />
+      {entry?.page !== "manual" && (
+        <a
+          class="button guide"
+          href={link("manual", { file: guideOf(entry, route.value.given) })}
+          target="_blank"
+          rel="noopener"
+          title="Open the guide to this page in a new tab"
+        >
+          <Icon name="book" />
+          Guide
+        </a>
+      )}
       <button type="button" onClick={refresh}>
         Refresh
       </button>

@@ -105,7 +105,7 @@ function Studio({ version }: { version?: string }) {
     if (!isFirst.current && !main.current!.contains(document.activeElement))
       main.current!.focus({ preventScroll: true });
     isFirst.current = false;
-  }, [page, database, given.id, given.collection]);
+  }, [page, database, given.id, given.collection, given.file]);
   return (
     <KnownCollections.Provider value={known}>
       <ActiveAlerts.Provider value={alerts ?? []}>

@@ -5,6 +5,7 @@ import { counted } from "../format";
 import { type Json, type JsonObject, member, metadata, valueAt } from "../json";
 import { documentLink, Moment, useIsId } from "./basics";
 import { type Column, columnsOf, compareValues, fitColumn, textOf } from "./columns";
+import { hasParts, longTextOf, piecesOf } from "./readable";
 import "./table.css";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
@@ -83,11 +84,10 @@ interface CellStyle {
 
 function Cell({ column, row, isId, isInteractive, mayEdit }: CellStyle & { column: Column; row: JsonObject }) {
   const value = column.of(row);
-  const text = textOf(value);
   const tabIndex = isInteractive ? -1 : undefined;
   const pencil = mayEdit && !column.title.startsWith("@") && <span class="pencil" data-action="edit" />;
+  const isCutOff = Boolean(member(row["@metadata"], "@shortened"));
   if (value === undefined) {
-    const isCutOff = Boolean(member(row["@metadata"], "@shortened"));
     const title = isCutOff ? "Not within the beginning of this large document" : "The field is missing";
     return (
       <td class={`${column.kind ?? ""} ${isCutOff ? "cut-off" : "missing"}`} title={title} tabIndex={tabIndex}>
@@ -101,9 +101,13 @@ function Cell({ column, row, isId, isInteractive, mayEdit }: CellStyle & { colum
         <Moment utc={value} />
       </td>
     );
+  const text =
+    hasParts(value) && column.kind !== "id"
+      ? piecesOf(value, isCutOff).map(([piece, look]) => <span class={look}>{piece}</span>)
+      : textOf(value);
   const isLink = typeof value === "string" && isId && (column.kind === "id" || (!isInteractive && isId(value)));
   return (
-    <td class={`${column.kind ?? ""} is-${typeOf(value)}`} title={text} tabIndex={tabIndex}>
+    <td class={`${column.kind ?? ""} is-${typeOf(value)}`} title={longTextOf(value)} tabIndex={tabIndex}>
       {isInteractive && column.kind === "id" && (
         <button type="button" class="peek" data-action="preview" tabIndex={-1} aria-label={`Preview ${value}`} />
       )}

@@ -163,6 +163,27 @@ export function Tabs({ names, argument = "view", label = "View", counts = {}, ke
   );
 }
 
+/** Shows many tabs under the titles of their groups. */
+export function GroupedTabs({ groups }: { groups: [title: string, names: string[]][] }) {
+  const chosen = chosenTab(groups.flatMap(([, names]) => names));
+  return (
+    <nav class="tab-groups" aria-label="View">
+      {groups.map(([title, names]) => (
+        <div role="group" aria-label={title}>
+          <small aria-hidden="true">{title}</small>
+          <div class="tabs">
+            {names.map((name) => (
+              <a href={linkWith({ view: name, start: "" })} aria-current={name === chosen}>
+                {name}
+              </a>
+            ))}
+          </div>
+        </div>
+      ))}
+    </nav>
+  );
+}
+
 export const Reload = () => (
   <div>
     <button type="button" onClick={() => location.reload()}>

@@ -13,7 +13,7 @@ import {
 } from "../json";
 
 const FITTED_ROWS = 100;
-const CELL_LENGTH_MAX = 300;
+export const CELL_LENGTH_MAX = 300;
 const WIDTH_MAX = 36; // characters
 const CONTENT_WIDTH_MAX = 56;
 const HALF_CHARACTER_AT_END = /[\ud800-\udbff]$/; // the first half of a surrogate pair
@@ -53,11 +53,20 @@ const needsQuotes = (text: string) => LOOKS_DIFFERENT.test(text) || text.search(
  * the value's JSON, except that a string has quotes only where it could be misread without them.
  */
 export function textOf(value: Json | undefined): string {
+  return textWithin(value, CELL_LENGTH_MAX);
+}
+
+export function textWithin(value: Json | undefined, lengthMax: number): string {
   if (value === undefined) return "";
   const isBare = typeof value === "string" && !needsQuotes(value);
   const text = isBare ? value.replace(WHOLE_SECONDS, "$1$2") : stringify(value);
-  const start = withVisibleEscapes(text.slice(0, CELL_LENGTH_MAX).replace(HALF_CHARACTER_AT_END, ""));
-  return text.length > CELL_LENGTH_MAX ? `${start}…` : start;
+  return shorten(text, lengthMax);
+}
+
+/** Cuts a long text, and makes its invisible characters visible. */
+export function shorten(text: string, lengthMax: number): string {
+  const start = withVisibleEscapes(text.slice(0, lengthMax).replace(HALF_CHARACTER_AT_END, ""));
+  return text.length > lengthMax ? `${start}…` : start;
 }
 
 const COLLATOR = new Intl.Collator(undefined, { numeric: true });

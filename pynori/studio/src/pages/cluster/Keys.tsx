@@ -1,5 +1,5 @@
 // Browses the key-value service by prefix. A change or deletion succeeds only if the key has the version that was shown.
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { isSame } from "../../definitions";
 import { duration, size } from "../../format";
 import { parseCount } from "../../formValues";
@@ -15,6 +15,8 @@ import { List } from "../../parts/List";
 import { IS_NEW } from "../../parts/storedDefinition";
 import { go, linkWith, replace, route } from "../../route";
 import { type Call, pathOf, useAnswer } from "../../server";
+import { may } from "../../session";
+import { chooseNamespace, chosenNamespace, NamespaceChoice, scopeOf } from "./namespaces";
 
 const PAGE_KEYS = 100;
 const PREVIEW_LENGTH = 200;
@@ -42,10 +44,10 @@ const nameOf = (entry: Entry) => entry.key ?? escapedKey(entry);
 /** Returns the header that makes a request fail unless the key still has the version that was shown. */
 const condition = ({ version }: Entry) => ({ "If-Match": `"${version.term}-${version.index}"` });
 
-function pathOfKey(escaped: string): string {
+function pathOfKey(namespace: string, escaped: string, ttlMs?: number): string {
   if (escaped === "." || escaped === "..")
     throw new Error("A browser cannot address the keys . and ..; use the command line.");
-  return `kv/${escaped}`;
+  return pathOf(`kv/${escaped}`, { namespace: namespace || undefined, ttl_ms: ttlMs });
 }
 
 const valueFields = (entry?: Entry): FieldSpec[] => [
@@ -59,8 +61,14 @@ const valueFields = (entry?: Entry): FieldSpec[] => [
 ];
 
 /** Builds the request that stores a key. */
-function put(escaped: string, value: string, ttlMs: number | undefined, headers: Record<string, string>): Call {
-  const path = pathOf(pathOfKey(escaped), { ttl_ms: ttlMs });
+function put(
+  namespace: string,
+  escaped: string,
+  value: string,
+  ttlMs: number | undefined,
+  headers: Record<string, string>,
+): Call {
+  const path = pathOfKey(namespace, escaped, ttlMs);
   return { method: "PUT", path, body: value, headers: { ...headers, "Content-Type": "application/octet-stream" } };
 }
 
@@ -72,6 +80,7 @@ const withExpiration = (value: string, ttlMs?: number | null) =>
 const OUTDATED = "Nothing was changed, because someone else has changed or deleted the key.";
 
 interface ChangeProps {
+  namespace: string;
   /** The key when the dialog was opened, and as the list has it now. */
   entry: Entry;
   listed?: Entry;
@@ -82,7 +91,7 @@ interface ChangeProps {
 }
 
 /** Shows the dialog that edits or deletes one key. */
-function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
+function Change({ namespace, entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
   const escaped = escapedKey(entry);
   const [expected, setExpected] = useState<Entry | undefined>(entry);
   const [lifetime, setLifetime] = useState({ ms: entry.ttl_ms, seenAt: listedAt });
@@ -102,7 +111,7 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
     // An expiration that was not edited stays at its time.
     const keepsExpiration = lifetime.ms && !isTtlEdited(values);
     const ttlMs = keepsExpiration ? Math.max(1, lifetime.seenAt + lifetime.ms! - Date.now()) : ttlMsOf(values);
-    return put(escaped, values.value, ttlMs, expected ? condition(expected) : IS_NEW);
+    return put(namespace, escaped, values.value, ttlMs, expected ? condition(expected) : IS_NEW);
   }
   return (
     <Dialog title={isDeletion ? `Delete the key ${nameOf(entry)}?` : `Edit ${nameOf(entry)}`} onClose={onClose}>
@@ -118,7 +127,7 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
           done="The key was deleted."
           ifOutdated={OUTDATED}
           onDone={onClose}
-          call={() => ({ method: "DELETE", path: pathOfKey(escaped), headers: condition(entry) })}
+          call={() => ({ method: "DELETE", path: pathOfKey(namespace, escaped), headers: condition(entry) })}
         />
       ) : (
         <Form label="Save" done="The key was saved." ifOutdated={OUTDATED} onDone={onClose} fields={fields} call={save}>
@@ -140,20 +149,21 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
 }
 
 /** Lists one page of the keys that begin with a prefix. */
-export function Keys() {
+function KeysOf({ namespace }: { namespace: string }) {
   const { prefix = "", after = "" } = route.value.given;
   const [changed, setChanged] = useState<Pick<ChangeProps, "entry" | "isDeletion">>();
   // `after` is the last key of the previous page. It is already percent-encoded, so it is checked and added as it is.
   const start = /^[\w%.!~*'()-]+$/.test(after) ? `&start_after=${after}` : "";
   const answer = useAnswer<{ entries: Entry[]; more: boolean }>({
-    path: pathOf("kv", { prefix, limit: PAGE_KEYS }) + start,
+    path: pathOf("kv", { namespace: namespace || undefined, prefix, limit: PAGE_KEYS }) + start,
   });
   const listedAt = useMemo(Date.now, [answer.value]);
   const entries = useKept(answer.value)?.entries;
+  const mayWrite = may("write", scopeOf(namespace));
   const buttons = (entry: Entry) => (
     <>
       {/* A text area would change carriage returns. */}
-      {entry.value !== undefined && !entry.value.includes("\r") ? (
+      {mayWrite && entry.value !== undefined && !entry.value.includes("\r") ? (
         <button type="button" onClick={() => setChanged({ entry, isDeletion: false })}>
           Edit
         </button>
@@ -162,26 +172,15 @@ export function Keys() {
           Download
         </button>
       )}
-      <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>
-        Delete
-      </button>
+      {mayWrite && (
+        <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>
+          Delete
+        </button>
+      )}
     </>
   );
   return (
     <>
-      <div class="bar filters">
-        <Field label="Prefix" value={prefix} onChange={(value) => replace(linkWith({ prefix: value, after: "" }))} />
-        <span class="grow" />
-        <Action
-          label="New key"
-          submit="Save"
-          kind="primary"
-          done="The key was saved."
-          fields={[{ name: "key", label: "Key", required: true }, ...valueFields()]}
-          call={(values) => put(encodeURIComponent(values.key), values.value, ttlMsOf(values), IS_NEW)}
-          ifOutdated="Not saved: this key exists. Edit it in the list."
-        />
-      </div>
       <Loaded answer={answer}>
         {({ entries, more }) => (
           <>
@@ -229,11 +228,56 @@ export function Keys() {
       {changed && (
         <Change
           {...changed}
+          namespace={namespace}
           listedAt={listedAt}
           listed={entries?.find((entry) => escapedKey(entry) === escapedKey(changed.entry))}
           onClose={() => setChanged(undefined)}
         />
       )}
+    </>
+  );
+}
+
+/** Shows the button that stores a new key, and then opens the namespace of that key. */
+function NewKey({ namespace }: { namespace: string }) {
+  const target = useRef(namespace);
+  function save(values: Values): Call {
+    target.current = values.namespace.trim().toLowerCase();
+    return put(target.current, encodeURIComponent(values.key), values.value, ttlMsOf(values), IS_NEW);
+  }
+  return (
+    <Action
+      label="New key"
+      submit="Save"
+      kind="primary"
+      done="The key was saved."
+      fields={[
+        { name: "key", label: "Key", required: true },
+        ...valueFields(),
+        { name: "namespace", label: "Namespace", value: namespace, placeholder: "none" },
+      ]}
+      call={save}
+      onDone={() => chooseNamespace(target.current)}
+      ifOutdated="Not saved: this key exists. Edit it in the list."
+    />
+  );
+}
+
+export function Keys() {
+  const namespace = chosenNamespace();
+  return (
+    <>
+      <div class="bar filters">
+        <NamespaceChoice />
+        <Field
+          label="Prefix"
+          value={route.value.given.prefix}
+          onChange={(prefix) => replace(linkWith({ prefix, after: "" }))}
+        />
+        <span class="grow" />
+        {may("write", scopeOf(namespace)) && <NewKey namespace={namespace} />}
+      </div>
+      <KeysOf key={namespace} namespace={namespace} />
     </>
   );
 }

@@ -1,6 +1,6 @@
 // The page of a collection, or of all documents: the data explorer. Its parts are in ../explorer.
 
-import { useContext, useMemo, useRef, useState } from "preact/hooks";
+import { useContext, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type JsonObject, metadata } from "../../json";
 import { Action } from "../../parts/Action";
@@ -150,9 +150,14 @@ function UpdateNote({ exploration: { database, subject, version } }: { explorati
 function Collection(props: Props) {
   const { database, collection, selection } = props;
   const { answer, sample, documentCount } = useSample(props);
-  const subject = useMemo(() => subjectOf(collection, sample ?? []), [sample]);
+  const [needsAccents, setNeedsAccents] = useState(false);
+  const subject = useMemo(() => subjectOf(collection, sample ?? [], needsAccents), [sample, needsAccents]);
   const exploration: Exploration = { database, subject, selection, documentCount, version: versionOf(sample) };
   const queried = useFirstPage(sample?.length ? exploration : { ...exploration, selection: EVERYTHING });
+  useLayoutEffect(() => {
+    // The holder of a folder, or the node of a shard, may run an older version than the one that serves this page.
+    if (queried.error?.includes("unaccented() is not a condition")) setNeedsAccents(true);
+  }, [queried.error]);
   const page: Page | undefined = needsQuery(selection)
     ? queried.value
     : { Results: sample, TotalResults: documentCount };

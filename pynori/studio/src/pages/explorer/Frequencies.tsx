@@ -1,9 +1,11 @@
 // The values of a field with the number of documents that have each. A click on one filters by it.
+
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { isTimestamp } from "../../fields";
 import { count, counted } from "../../format";
 import type { Json } from "../../json";
+import { hasText } from "../../names";
 import { Problem } from "../../parts/basics";
 import { compareValues, textOf } from "../../parts/columns";
 import { useAnswer } from "../../server";
@@ -94,8 +96,7 @@ function Lists({ path, counts, onPick }: { path: string; counts: Counts; onPick:
     };
   }, [counts]);
   const matching = useMemo(
-    () =>
-      wanted ? byValue.filter((line) => textOf(line.filter[2]).toLowerCase().includes(wanted.toLowerCase())) : byValue,
+    () => (wanted ? byValue.filter((line) => hasText(textOf(line.filter[2]), wanted)) : byValue),
     [byValue, wanted],
   );
   const isShort = byCount.length <= SHORT_LIST_LENGTH;

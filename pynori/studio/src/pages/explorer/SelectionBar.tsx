@@ -41,7 +41,7 @@ function SearchBox({ exploration }: { exploration: Exploration }) {
       <input
         type="search"
         aria-label="Search the text"
-        placeholder="Search the text"
+        placeholder="Search text and ids"
         value={text}
         onInput={(event) => setText(event.currentTarget.value)}
       />
@@ -103,8 +103,8 @@ function Chips({ exploration, onFilterForm }: Omit<Props, "children">) {
         ))}
         {search && (
           <Chip label={`search for ${search}`} onRemove={() => select(exploration, { search: "" })}>
-            <span title={`In ${searchedPaths(exploration.subject).join(", ")}`}>
-              <span class="quiet">words begin with</span> <bdi class="value">{search}</bdi>
+            <span title={`In ${["@id", ...searchedPaths(exploration.subject)].join(", ")}`}>
+              <span class="quiet">id or words begin with</span> <bdi class="value">{search}</bdi>
             </span>
           </Chip>
         )}

@@ -1,10 +1,11 @@
 // Shows one document beside the table, with the documents whose ids it holds.
 import { useMemo, useState } from "preact/hooks";
-import { fieldsOf } from "../../fields";
+import { fieldsOf, typeOf } from "../../fields";
 import { counted } from "../../format";
 import { isObject, type Json, type JsonObject, metadata } from "../../json";
 import { documentLink, Moment, Pending, useIsId } from "../../parts/basics";
 import { textOf } from "../../parts/columns";
+import { longTextOf } from "../../parts/readable";
 import type { CellAction } from "../../parts/Table";
 import { linkWith } from "../../route";
 import { POLL_MS, useAnswer } from "../../server";
@@ -12,7 +13,6 @@ import { may } from "../../session";
 import { isShortened, type Page } from "../documents/pagesOf";
 import { type Exploration, queryCall, type Target } from "./exploration";
 import { isNameable } from "./queries";
-import { Value } from "./ValueInput";
 import { fieldPathOf, nameOf, type Steps, scalarsOf } from "./values";
 
 const CANDIDATES_MAX = 100; // strings of a document that are looked up as ids
@@ -57,7 +57,7 @@ function Node({ steps, value, onValue }: NodeProps) {
         aria-haspopup="dialog"
         onClick={(event) => onValue("menu", steps, value, event.currentTarget)}
       >
-        <Value value={value} />
+        <bdi class={`value is-${typeOf(value)}`}>{longTextOf(value)}</bdi>
       </button>
       {may("write") && (
         <button

@@ -5,6 +5,7 @@ import { count, dateOf } from "../../format";
 import { isNumber, type Json, stringify } from "../../json";
 import { Copy, useIsId } from "../../parts/basics";
 import { Field } from "../../parts/Field";
+import { hasParts, longTextOf } from "../../parts/readable";
 import { addFilter, type Exploration, select, showDocument, type Target } from "./exploration";
 import { Frequencies } from "./Frequencies";
 import { Popover } from "./Popover";
@@ -125,6 +126,11 @@ export function ValueMenu({
   };
   return (
     <Popover label="Value" anchor={target.anchor} onClose={onClose}>
+      {hasParts(value) && (
+        <pre class="whole-value" tabIndex={0}>
+          {longTextOf(value!)}
+        </pre>
+      )}
       <div class="choices">
         {offeredFilters(target).map((filter) => (
           <button type="button" class="funnel" onClick={closing(() => addFilter(exploration, filter))}>

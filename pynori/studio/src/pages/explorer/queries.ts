@@ -3,12 +3,14 @@
 
 import { type FieldSummary, fieldsOf, isTimestamp } from "../../fields";
 import { queryOf, quoted } from "../../format";
-import { type Json, type JsonObject, stringify } from "../../json";
+import { type Json, type JsonObject, metadata, stringify } from "../../json";
 import { type Filter, isQueryable, type Selection, wordsOf } from "./selection";
 import { isStopWord, mayBeginToken, tokensOf } from "./tokens";
 import { NUMBER } from "./values";
 
 const SEARCHED_FIELDS_MAX = 24;
+const ID_PREFIXES_MAX = 8;
+const ID_SIZE_BYTES_MAX = 512;
 const PREPARED_FIELDS_MAX = 16;
 const PREPARED_LENGTH_MAX = 100; // characters; longer strings are seldom sorted or compared as a whole
 
@@ -27,6 +29,10 @@ export interface Subject {
   fields: FieldSummary[];
   /** The names of the top-level fields. One with a dot is told from a nested field by quotes. */
   names: Set<string>;
+  /** What the ids have up to their first slash, such as orders/, in lower case. */
+  idPrefixes: string[];
+  /** The database is held by a version of Pynori that does not know `unaccented()`. */
+  needsAccents: boolean;
 }
 
 /** Tells whether RQL can name a member. It has no empty name, takes [] or [0] for the way into an array, and id() for the id. */
@@ -37,9 +43,22 @@ export const isNameable = (name: string) =>
 export const canQuery = ({ names }: Pick<Subject, "names">, path: string) =>
   isQueryable(path) && (!names.has(path) || isNameable(path));
 
-export function subjectOf(collection: string | undefined, sample: JsonObject[]): Subject {
+export function subjectOf(collection: string | undefined, sample: JsonObject[], needsAccents = false): Subject {
   const names = new Set(sample.flatMap(Object.keys));
-  return { collection, names, fields: fieldsOf(sample).filter((field) => canQuery({ names }, field.path)) };
+  const prefixes = sample.flatMap(
+    (document) =>
+      metadata(document, "@id")
+        .toLowerCase()
+        .match(/^[^/]*\//) ?? [],
+  );
+  const idPrefixes = [...new Set(prefixes)].slice(0, ID_PREFIXES_MAX);
+  return {
+    collection,
+    names,
+    idPrefixes,
+    needsAccents,
+    fields: fieldsOf(sample).filter((field) => canQuery({ names }, field.path)),
+  };
 }
 
 /** Writes a string for RQL, with escapes for the characters that an editor would not show or keep. */
@@ -165,11 +184,24 @@ export const searchedPaths = (subject: Subject) =>
     .slice(0, SEARCHED_FIELDS_MAX)
     .map((field) => field.path);
 
+/** Returns the conditions for ids that begin with a text, either as a whole or after their prefix. */
+function idSearches({ idPrefixes }: Subject, text: string): string[] {
+  const beginnings = idPrefixes.map((prefix) => prefix + text);
+  // A search for "pro" does not mean every document whose id begins with products/.
+  const isWithinPrefix = idPrefixes.some((prefix) => prefix.slice(0, -1).startsWith(text.toLowerCase()));
+  const fitsId = (beginning: string) => new TextEncoder().encode(beginning).length <= ID_SIZE_BYTES_MAX;
+  return (isWithinPrefix ? beginnings : [text, ...beginnings])
+    .filter(fitsId)
+    .map((beginning) => `startsWith(id(), ${literal(beginning)})`);
+}
+
 function conditionsOf(subject: Subject, selection: Selection): string[] {
   const conditions = selection.filters.map((filter) => conditionOf(subject, filter));
   if (!selection.search) return conditions;
   const fields = searchedPaths(subject).map((path) => fieldOf(subject, path));
-  return [...conditions, search(fields, selection.search, "*")];
+  const words = search(fields, selection.search, "*");
+  const inFields = subject.needsAccents ? `(${words})` : `unaccented(${words})`;
+  return [...conditions, `(${[inFields, ...idSearches(subject, selection.search)].join(" or ")})`];
 }
 
 function whereOf(subject: Subject, selection: Selection): string {

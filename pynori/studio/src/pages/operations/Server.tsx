@@ -2,7 +2,7 @@
 import type { ComponentType } from "preact";
 import { type Alert, alertSummary } from "../../alerts";
 import { Backquoted, WithCommands } from "../../parts/Backquoted";
-import { chosenTab, Empty, Heading, lazy, Tabs } from "../../parts/basics";
+import { chosenTab, Empty, GroupedTabs, Heading, lazy } from "../../parts/basics";
 import { Download } from "../../parts/Download";
 import { Ago, Argument, Badge, filtered, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
@@ -154,26 +154,21 @@ function Settings() {
 const Restore = lazy(async () => (await import("../tasks/Restore")).Restore);
 const Backups = lazy(async () => (await import("../tasks/ServerBackups")).ServerBackups);
 
-const VIEWS = {
-  Alerts,
-  "Running queries": RunningQueries,
-  "Slow queries": SlowQueries,
-  Requests,
-  Logs,
-  Indexing,
-  Threads,
-  Storage,
-  Backups,
-  Restore,
-  Certificates,
-  Tokens,
-  Settings,
+type Views = Record<string, ComponentType<{ database?: string }>>;
+
+const GROUPS: Record<string, Views> = {
+  Health: { Alerts, Logs },
+  Traffic: { "Running queries": RunningQueries, "Slow queries": SlowQueries, Requests },
+  Resources: { Indexing, Threads, Storage },
+  Recovery: { Backups, Restore },
+  Configuration: { Certificates, Tokens, Settings },
 };
 
 const packageName = () => `pynori-${new Date().toISOString().slice(0, 19).replace(/[-:]/g, "").replace("T", "-")}.zip`;
 
 export function Server() {
-  const views: Record<string, ComponentType<{ database?: string }>> = may("operator") ? VIEWS : { Alerts };
+  const groups = may("operator") ? GROUPS : { Health: { Alerts } };
+  const views: Views = Object.assign({}, ...Object.values(groups));
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>
@@ -184,7 +179,7 @@ export function Server() {
           </span>
         )}
       </Heading>
-      <Tabs names={Object.keys(views)} />
+      <GroupedTabs groups={Object.entries(groups).map(([title, members]) => [title, Object.keys(members)])} />
       <View />
     </>
   );

@@ -13,7 +13,7 @@ const FUNCTIONS =
   embedding.text_i8 endsWith exact exists explanations facet fuzzy getMetadata highlight hybrid id intersect key
   lucene max min moreLikeThis now proximity random regex revisions score search spatial.circle spatial.contains
   spatial.disjoint spatial.distance spatial.intersects spatial.point spatial.within spatial.wkt startsWith suggest
-  sum timeseries timings today vector.search verbatim when`.split(/\s+/);
+  sum timeseries timings today unaccented vector.search verbatim when`.split(/\s+/);
 const REPORT_FUNCTIONS = "coalesce countDistinct day floor hour length minute month second substring year".split(" ");
 const KEYWORDS =
   "from,where,and,or,not,in,all in,between,group by,order by,desc,load,as,select,distinct,include,filter,limit,offset,update,true,false,null".split(

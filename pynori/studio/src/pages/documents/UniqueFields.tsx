@@ -1,0 +1,59 @@
+// Lists the unique rules of a database.
+import { Empty, Heading } from "../../parts/basics";
+import { Loaded } from "../../parts/display";
+import { List } from "../../parts/List";
+import { linkWithin } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+
+interface Rule {
+  Collection: string;
+  /** For each field, the names that lead to it. */
+  Paths: string[][];
+  IgnoresCase: boolean;
+}
+
+export function UniqueFields({ database }: { database: string }) {
+  const answer = useAnswer<{ Rules: Rule[]; HasOneWriter: boolean }>({ path: databasePath(database, "unique") });
+  return (
+    <>
+      <Heading title="Unique fields" note="Values that no two documents of a collection may share" />
+      <Loaded answer={answer}>
+        {({ Rules: rules, HasOneWriter: hasOneWriter }) => (
+          <>
+            {rules.length > 0 && !hasOneWriter && (
+              <p class="note warning">
+                Several nodes or shards take writes to this database. Only the writes of <code>pynori.open</code> are
+                checked against all of them.
+              </p>
+            )}
+            <List
+              label="Unique rules"
+              rows={rules}
+              columns={[
+                {
+                  title: "Collection",
+                  sort: (rule) => rule.Collection,
+                  cell: ({ Collection: collection }) => (
+                    <a href={linkWithin("databases/documents", { collection })}>{collection}</a>
+                  ),
+                },
+                {
+                  title: "Fields",
+                  kind: "wrap",
+                  cell: (rule) => <code>{rule.Paths.map((path) => path.join(".")).join(" + ")}</code>,
+                },
+                { title: "Strings", cell: (rule) => (rule.IgnoresCase ? "case-insensitive" : "case-sensitive") },
+              ]}
+            >
+              <Empty title="No field is unique">
+                <p>
+                  A program declares one with <code>db.collection(User, unique=["email"])</code>.
+                </p>
+              </Empty>
+            </List>
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
