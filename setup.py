@@ -23,6 +23,7 @@ from pathlib import Path
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
 
 DEBUG_FLAGS = ["-O1", "-g", "-DPYNORI_DEBUG=1"]
 SANITIZE = ["-fno-omit-frame-pointer", "-fsanitize=address,undefined", "-fno-sanitize-recover=undefined"]
@@ -126,4 +127,13 @@ class BuildInParallel(build_ext):
         super().run()
 
 
-setup(ext_modules=extensions(), cmdclass={"build_ext": BuildInParallel})
+class BuildWithManual(build_py):
+    """Also copies the manual into the package, from where the Studio shows it."""
+
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            self.copy_tree("docs", str(Path(self.build_lib, "pynori", "manual")))
+
+
+setup(ext_modules=extensions(), cmdclass={"build_ext": BuildInParallel, "build_py": BuildWithManual})

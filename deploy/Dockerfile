@@ -2,6 +2,7 @@
 FROM python:3.12-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY pyproject.toml setup.py MANIFEST.in README.md LICENSE NOTICE /source/
+COPY docs /source/docs
 COPY ext /source/ext
 COPY pynori /source/pynori
 # Add the extras that your tasks need, such as cloud or postgresql.

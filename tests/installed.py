@@ -49,6 +49,7 @@ def main_job() -> None:
             answer = fetch(f"{url}/databases/World/queries", {"Query": query, "QueryParameters": {"warm": [0, 1]}})
             assert [each["x"] for each in json.loads(answer)["Results"]] == wanted, answer
         assert b"studio.js" in fetch(url) and fetch(f"{url}/studio/studio.js")
+        assert b"# Studio" in fetch(f"{url}/studio/manual?file=studio.md")
     subprocess.run([PYNORI, "check", "data"], check=True)
     with pynori.open("embedded") as db:
         db.put("cities/1", CITIES[1])

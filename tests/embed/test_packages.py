@@ -22,12 +22,12 @@ def setup(tmp_path: Path, *words: str) -> None:
 
 
 def test_source_package_has_the_sources(tmp_path: Path) -> None:
-    """An sdist holds every file of the engine and of the server."""
+    """An sdist holds every file of the engine, of the server and of the manual."""
     setup(tmp_path, "sdist", "--dist-dir", str(tmp_path))
     (archive,) = tmp_path.glob("*.tar.gz")
     with tarfile.open(archive) as packed:
         names = {name.partition("/")[2] for name in packed.getnames()}
-    assert (tracked("ext/pynori_core") | tracked("pynori")) - names == set()
+    assert (tracked("ext/pynori_core") | tracked("pynori") | tracked("docs")) - names == set()
 
 
 def test_declarations_and_headers_are_installed(tmp_path: Path) -> None:
@@ -39,6 +39,8 @@ def test_declarations_and_headers_are_installed(tmp_path: Path) -> None:
     assert {name for name in wanted if not (folder / name).is_file()} == set()
     sources = tracked("pynori/studio") - tracked("pynori/studio/dist")
     assert {name for name in tracked("pynori") if not (tmp_path / "lib" / name).is_file()} == sources
+    manual = tmp_path / "lib" / "pynori" / "manual"
+    assert {name for name in tracked("docs") if not (manual / name.removeprefix("docs/")).is_file()} == set()
 
 
 def test_a_copy_without_sources_is_refused(tmp_path: Path) -> None:
