@@ -13,7 +13,6 @@ variables are resolved through the arguments, the bases and the bounds. No user 
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import sys
 import typing
 from collections import Counter, abc, deque
@@ -26,6 +25,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 import msgspec
 
 from pynori.api.mapping.history import split_annotation, split_notes
+from pynori.api.mapping.inspection import annotations_of
 from pynori.api.mapping.naming_rules import with_derived_names
 from pynori.api.mapping.type_variables import bind, bind_field, bind_subclass, expand, is_alias
 from pynori.api.mapping.vector import Vector
@@ -221,7 +221,7 @@ def _field(model: Any, attribute: str, name: str, kind: Any, default: Callable[[
 
 def _inherited_names(model: Any, attribute: str) -> tuple[str, ...]:
     """Return the former names of a field that a subclass annotates again, as it must to change the default."""
-    annotating = [base for base in model.__mro__ if attribute in inspect.get_annotations(base)]
+    annotating = [base for base in model.__mro__ if attribute in annotations_of(base)]
     for base in annotating[1:]:
         with suppress(NameError):
             if (shape := shape_of(base)) is not None and attribute in shape.by_attribute:

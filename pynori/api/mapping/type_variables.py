@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
 from types import SimpleNamespace
 from typing import Any, ForwardRef, TypeVar, Union, get_args, get_origin, get_type_hints
+
+from pynori.api.mapping.inspection import annotations_of
 
 Bindings = dict[Any, Any]  # the annotation for each type variable
 
@@ -82,10 +83,10 @@ def _declarer_of(model: Any, attribute: str) -> Any:
     """Return the class or the base whose annotation of a field counts, or None."""
     if hasattr(model, "__required_keys__"):  # A TypedDict copies the annotations of its bases, and has none in its MRO.
         for base in (get_origin(base) or base for base in bases_of(model)):
-            inherited = inspect.get_annotations(base)
+            inherited = annotations_of(base)
             if attribute in inherited and inherited[attribute] == model.__annotations__[attribute]:
                 return _declarer_of(base, attribute)
-    return next((base for base in model.__mro__ if attribute in inspect.get_annotations(base)), None)
+    return next((base for base in model.__mro__ if attribute in annotations_of(base)), None)
 
 
 def bind_subclass(subclass: Any, base: Any) -> Any:

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from pynori.api.mapping.inspection import signature_of
 from pynori.api.migrations.fingerprints import fingerprint_of
 from pynori.api.migrations.rename import Rename
 from pynori.api.models import model_of
@@ -101,7 +102,7 @@ class MigrationState(msgspec.Struct, frozen=True):
 def takes_step(function: Callable[..., object]) -> bool:
     """Return whether a function requires a second argument."""
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = signature_of(function, follow_wrapped=False)
     except (TypeError, ValueError):  # a built-in function without a signature
         return False
     try:
@@ -110,7 +111,7 @@ def takes_step(function: Callable[..., object]) -> bool:
         return True
     # A decorator that passes everything on may also supply an argument itself, so the name decides.
     passes_on = any(parameter.kind is parameter.VAR_POSITIONAL for parameter in signature.parameters.values())
-    step = inspect.signature(function).parameters.get("step")
+    step = signature_of(function).parameters.get("step")
     return passes_on and step is not None and step.default is step.empty
 
 

@@ -14,6 +14,7 @@ import contextlib
 import dis
 import hashlib
 import inspect
+import sys
 import textwrap
 from collections.abc import Callable
 from datetime import date, time, timedelta
@@ -23,7 +24,7 @@ from functools import partial
 from itertools import islice
 from pathlib import PurePath
 from re import Pattern
-from types import FunctionType, MethodType, NoneType
+from types import CodeType, FunctionType, MethodType, NoneType
 from typing import Any
 from uuid import UUID
 
@@ -105,6 +106,16 @@ def captured_by(function: FunctionType) -> list[Any]:
     return values
 
 
+def _constants_of(code: CodeType) -> list[Any]:
+    """Return the constants of a function, each once, in the order of their first use."""
+    if sys.version_info < (3, 14):
+        return list(code.co_consts)
+    # Small integers are now part of the instructions, and are missing from `co_consts`.
+    operations = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
+    values = [load.argval for load in dis.get_instructions(code) if load.opname in operations]
+    return list({repr(value): value for value in values}.values())
+
+
 def _code_of(function: FunctionType) -> str:
     """Return a normalized form of a function's statements or, if its source is not available, its names and
     constants.
@@ -114,7 +125,7 @@ def _code_of(function: FunctionType) -> str:
     except (OSError, TypeError, SyntaxError, IndexError):
         definition = None
     if not isinstance(definition, ast.FunctionDef):
-        constants = [value for value in function.__code__.co_consts if isinstance(value, str | int | float)]
+        constants = [value for value in _constants_of(function.__code__) if isinstance(value, str | int | float)]
         return repr([function.__code__.co_names, constants])
     statements = definition.body[0 if ast.get_docstring(definition) is None else 1 :]
     code = "".join(filter(str.isalnum, "".join(map(ast.unparse, statements))))  # Python versions differ in brackets

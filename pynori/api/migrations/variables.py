@@ -21,6 +21,7 @@ from operator import length_hint
 from types import FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from pynori.api.mapping.inspection import signature_of
 from pynori.api.migrations.fingerprints import SCALARS
 from pynori.api.migrations.usage import changed_results, consulted_names, global_names, makes_container, mentioned_names
 from pynori.errors import InvalidArgument
@@ -149,7 +150,7 @@ class _Survey:
         elif kind is partial:
             self._pending.append(("", value.func, value))
             with suppress(TypeError, ValueError):  # a built-in function without a signature
-                bound = inspect.signature(value.func).bind_partial(*value.args)
+                bound = signature_of(value.func).bind_partial(*value.args)
                 arguments = bound.arguments | value.keywords
                 self._pending += [(name, argument, value) for name, argument in arguments.items()]
         elif kind in (MethodType, staticmethod, classmethod):
