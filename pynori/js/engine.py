@@ -43,6 +43,7 @@ from pynori.limits import (
     SCRIPT_WRITES_MAX,
 )
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.system.borrowed import explain_unusable
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import Locked
@@ -199,8 +200,11 @@ def _load_engine() -> None:
     """Load the library of quickjs-ng. This waits for the first script, since many processes never run one."""
     module = find_spec("_quickjs")
     if module is None or module.origin is None:
-        raise ImportError("scripts need the package quickjs-ng, which is not installed")
-    load_library(module.origin)
+        raise ImportError(explain_unusable(["quickjs-ng"], "JavaScript", "the module _quickjs"))
+    try:
+        load_library(module.origin)
+    except ImportError as error:
+        raise ImportError(explain_unusable(["quickjs-ng"], "JavaScript", error)) from None
 
 
 class ScriptContext:

@@ -11,19 +11,24 @@ from pathlib import Path
 from pynori_core.rpc import load_library
 
 from pynori.errors import CannotStart
+from pynori.runtime.system.borrowed import explain_unusable, system_library
 
-SYSTEM_LIBRARY = "libnghttp2.so.14"
+SYSTEM_LIBRARY = system_library("nghttp2", 14)
 _lock = threading.Lock()
 
 
 def require_library() -> None:
     """Load the library, unless it is loaded. Raises: CannotStart, which says how to install it."""
+    causes = []
     with _lock:
         for path in (*_bundled(), SYSTEM_LIBRARY):
             try:
                 return load_library(os.fsencode(path))
             except OSError as error:
-                cause = error
+                causes.append(str(error))
+    cause = "; ".join(causes)
+    if find_spec("ngh2") is not None:
+        raise CannotStart(explain_unusable(["ngh2"], "the key-value service", cause))
     raise CannotStart(
         f"the key-value service and its client need the library libnghttp2 ({cause}). "
         "Run pip install 'pynori[kv]', or install the system's package, such as libnghttp2-14 on Debian."

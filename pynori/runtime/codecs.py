@@ -2,14 +2,13 @@
 
 Those of LZ4 come from the extension module of the `lz4` package, and the engine calls them without the GIL. If the
 installed build does not export them, the import fails with an error that names the missing function. An engine that was
-linked with liblz4, as in the wheels for musl, uses that library's functions and does not need `lz4`.
+linked with liblz4, as in the wheels for Linux, uses that library's functions and does not need `lz4`.
 
 Those of Zstandard come from Python's module for it, or else from the system's library. Only compressed documents need
 them, so it is not an error here if neither has them.
 """
 
 import contextlib
-import ctypes
 import sys
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
@@ -18,42 +17,22 @@ from pynori_core import base
 from pynori_core.base import codec_install
 from pynori_core.documents import ZSTD_EXPORTS, zstd_install
 
+from pynori.runtime.system.borrowed import explain_unusable, find_addresses, system_library
 from pynori.runtime.system.stacks import enlarge_stacks
 
 # Order of codec_install's arguments.
 EXPORTS = ("LZ4_compress_default", "LZ4_decompress_safe", "LZ4_compressBound")
 
 
-class MissingCodec(ImportError):
-    """The installed build of `lz4` does not export what the engine calls."""
-
-
-def find_addresses(path: str, names: tuple[str, ...] = EXPORTS) -> tuple[int, ...]:
-    """Return the addresses of the named functions in the shared object at `path`.
-
-    Raises: MissingCodec, with the file and the missing name.
-    """
-    library = ctypes.CDLL(path)
-    addresses = []
-    for name in names:
-        try:
-            function = getattr(library, name)
-        except AttributeError:
-            raise MissingCodec(f"{path} does not export {name}; install the lz4 wheel from PyPI", name="lz4") from None
-        address = ctypes.cast(function, ctypes.c_void_p).value
-        assert address
-        addresses.append(address)
-    return tuple(addresses)
-
-
-def _addresses() -> tuple[int, ...]:
+def _find_lz4() -> tuple[int, ...]:
+    with contextlib.suppress(ImportError):
+        return find_addresses(base.__file__, EXPORTS)
     try:
-        return find_addresses(base.__file__)  # a look-up also reaches the libraries that a file is linked with
-    except MissingCodec:
-        pass
-    from lz4.block import _block  # type: ignore[import-untyped]
+        from lz4.block import _block  # type: ignore[import-untyped]
 
-    return find_addresses(_block.__file__)
+        return find_addresses(_block.__file__, EXPORTS)
+    except ImportError as error:
+        raise ImportError(explain_unusable(["lz4"], "the storage engine", error), name="lz4") from None
 
 
 def _zstd_extension() -> str:
@@ -67,12 +46,12 @@ def _zstd_extension() -> str:
 
 
 def _install_zstd() -> None:
-    for path in (_zstd_extension(), "libzstd.so.1"):
-        with contextlib.suppress(MissingCodec, OSError):
+    for path in (_zstd_extension(), system_library("zstd", 1)):
+        with contextlib.suppress(ImportError):
             zstd_install(find_addresses(path, ZSTD_EXPORTS))
             return
 
 
-codec_install(*_addresses())
+codec_install(*_find_lz4())
 _install_zstd()
 enlarge_stacks()  # every user of the engine imports this module before the engine starts a thread

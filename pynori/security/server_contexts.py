@@ -10,17 +10,23 @@ Python's own `ssl` cannot accept an unknown certificate, and many builds of it h
 
 from __future__ import annotations
 
-from importlib.metadata import version
 from typing import Any
 
-from cryptography.hazmat.bindings._rust import _openssl
-from OpenSSL import SSL
 from pynori_core.net import TlsContext
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.runtime.system.borrowed import explain_unusable
 from pynori.security.contexts import CIPHERS
 from pynori.security.credentials import Credential
+
+_PACKAGES = ["cryptography", "pyopenssl"]
+
+try:
+    from cryptography.hazmat.bindings._rust import _openssl
+    from OpenSSL import SSL
+except (ImportError, AttributeError) as error:  # pyOpenSSL looks up some functions while it is imported.
+    raise InvalidArgument(explain_unusable(_PACKAGES, "TLS", error)) from None
 
 
 def create_server_context(credential: Credential, protocol: str = "") -> TlsContext:
@@ -35,8 +41,7 @@ def create_server_context(credential: Credential, protocol: str = "") -> TlsCont
     except SSL.Error as error:
         raise InvalidArgument(f"OpenSSL refuses the certificate or its key: {error}") from None
     except AttributeError as error:
-        versions = f"cryptography {version('cryptography')} with pyOpenSSL {version('pyopenssl')}"
-        raise InvalidArgument(f"{versions} lacks what TLS needs ({error}). Install earlier versions.") from None
+        raise InvalidArgument(explain_unusable(_PACKAGES, "TLS", error)) from None
 
 
 def _configure_context(credential: Credential) -> SSL.Context:

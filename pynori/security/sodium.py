@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import ctypes
 import functools
-import sys
+from importlib import import_module
 from types import ModuleType
 
 from pynori_core.storage import cipher_install
 
 from pynori.errors import BadRequest
+from pynori.runtime.system.borrowed import explain_unusable, find_addresses
 from pynori.runtime.system.extras import require_extra
 from pynori.runtime.system.rand import SystemRand
 
@@ -52,11 +53,14 @@ def install_cipher() -> None:
     Raises: BadRequest when PyNaCl is missing, or its build is of no use.
     """
     sodium()
-    path = sys.modules["nacl._sodium"].__file__
-    library = ctypes.CDLL(path)
-    if not all(hasattr(library, name) for name in _EXPORTS) or not _gives_the_vector(library):
-        raise BadRequest(f"{path} does not export a working XChaCha20-Poly1305; install the PyNaCl wheel from PyPI")
-    cipher_install(*(ctypes.cast(library[name], ctypes.c_void_p).value or 0 for name in _EXPORTS))
+    try:
+        path = str(import_module("nacl._sodium").__file__)
+        addresses = find_addresses(path, _EXPORTS)
+    except ImportError as error:
+        raise BadRequest(explain_unusable(["pynacl"], "encryption", error)) from None
+    if not _gives_the_vector(ctypes.CDLL(path)):
+        raise BadRequest(explain_unusable(["pynacl"], "encryption", "a working XChaCha20-Poly1305"))
+    cipher_install(*addresses)
 
 
 def _gives_the_vector(library: ctypes.CDLL) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import lz4.block
 import pytest
-from pynori_core import base
+from pynori_core import cython_runtime
 from pynori_core.base import CorruptError, EngineError, codec_install, compress, decompress
 from pynori_core.storage import Env
 
@@ -54,8 +54,8 @@ def test_damaged_blocks_are_refused_or_give_the_announced_size() -> None:
 
 def test_build_without_the_functions_is_refused_by_name(tmp_path: Path) -> None:
     """A shared object that does not export LZ4 is named together with the missing function."""
-    with pytest.raises(codecs.MissingCodec, match=r"base.*does not export LZ4_compress_default"):
-        codecs.find_addresses(base.__file__)
+    with pytest.raises(ImportError, match=r"cython_runtime.*does not export LZ4_compress_default"):
+        codecs.find_addresses(cython_runtime.__file__, codecs.EXPORTS)
     with pytest.raises(ValueError, match="non-zero"):
         codec_install(0, 1, 1)
 
@@ -85,7 +85,7 @@ def test_only_the_codec_imports_lz4() -> None:
 
 def test_a_record_whose_last_piece_cannot_be_compressed_is_not_written(tmp_path: Path) -> None:
     """The codec fails from its second call on, when the plain form of the first piece is gone."""
-    real = codecs._addresses()
+    real = codecs._find_lz4()
     signature = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p, ctypes.c_int, ctypes.c_int)
     calls = itertools.count()
     failing = signature(lambda *arguments: 0 if next(calls) else signature(real[0])(*arguments))

@@ -16,8 +16,8 @@ from types import ModuleType
 from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
 from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
-from pynori.runtime.codecs import MissingCodec, find_addresses
 from pynori.runtime.files.zstd import zstd
+from pynori.runtime.system.borrowed import find_addresses
 
 LEVEL = 1
 FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest
@@ -109,7 +109,7 @@ def _exported(module: ModuleType | None, names: tuple[str, ...]) -> tuple[int, .
     path = getattr(module, "__file__", None)
     try:
         return find_addresses(path, names) if path else ()
-    except (MissingCodec, OSError):
+    except ImportError:
         return ()
 
 
