@@ -1,6 +1,7 @@
 """The main job from an installed package, with nothing but its own dependencies: `python -I tests/installed.py`.
 
-It imports a file into a server, kills the server, and asks the next one. `ci/packages` and cibuildwheel run it.
+It runs the example of the README. Then it imports a file into a server, kills the server, and asks the next one.
+`ci/packages` and cibuildwheel run it.
 """
 
 import json
@@ -10,6 +11,7 @@ import tempfile
 import urllib.request
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
+from importlib.metadata import metadata
 from pathlib import Path
 
 import pynori
@@ -39,6 +41,12 @@ def fetch(url: str, body: object = None) -> bytes:
         return answer.read()
 
 
+def run_readme_example() -> None:
+    readme = metadata("pynori")["Description"]
+    example = readme.partition("```python\n")[2].partition("```")[0]
+    assert subprocess.check_output([sys.executable, "-I", "-c", example], text=True) == "Chang\n"
+
+
 def main_job() -> None:
     Path("cities.json").write_text(json.dumps(CITIES))
     with server_until_killed() as url:
@@ -60,4 +68,5 @@ def main_job() -> None:
 if __name__ == "__main__":
     assert Path(pynori.__file__).is_relative_to(sys.prefix), f"{pynori.__file__} is not an installed package"
     with tempfile.TemporaryDirectory() as folder, chdir(folder):
+        run_readme_example()
         main_job()

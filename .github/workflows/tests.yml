@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"]
+        python: ["3.11", "3.15"]
     env:
       PYNORI_CHROMIUM: google-chrome # the runner has it
     steps:

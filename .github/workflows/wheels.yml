@@ -9,13 +9,13 @@ permissions:
   contents: read
 
 jobs:
-  wheels:
+  musl-and-macos:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     steps:
       - uses: actions/checkout@v4
       - run: pipx run cibuildwheel --output-dir dist # pyproject.toml says which wheels, and tests each
@@ -24,12 +24,18 @@ jobs:
           name: wheels-${{ matrix.runner }}
           path: dist/*.whl
 
-  source:
-    runs-on: ubuntu-24.04
+  glibc-and-source:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
       - uses: actions/checkout@v4
-      - run: pipx run build --sdist
+      - uses: mamba-org/setup-micromamba@v2
+      - run: ci/wheels
       - uses: actions/upload-artifact@v4
         with:
-          name: source
-          path: dist/*.tar.gz
+          name: glibc-${{ matrix.runner }}
+          path: dist/*

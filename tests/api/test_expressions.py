@@ -7,7 +7,6 @@ from typing import Any, Literal
 
 import msgspec
 import numpy
-import orjson
 import pyarrow
 import pydantic
 import pytest
@@ -16,6 +15,7 @@ import pynori
 from pynori import errors
 from pynori.api.querying import matching
 from tests.api import differential
+from tests.fast_json import orjson
 
 
 @pytest.mark.parametrize(("place", "cases"), [("memory", 1_500), ("server", 200)])

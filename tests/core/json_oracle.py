@@ -9,9 +9,10 @@ import json
 import sys
 from typing import Any
 
-import orjson
 from pynori_core.base import JsonError, TooLarge
 from pynori_core.encoding import JsonCodec, blittable_bytes, validate
+
+from tests.fast_json import orjson
 
 DEPTH_MAX = 128
 CODEC = JsonCodec()

@@ -1,5 +1,6 @@
 """A small real embedding model, from the model hub or its cache."""
 
+import sys
 from typing import Any
 
 import numpy as np
@@ -12,6 +13,8 @@ MODEL = "Xenova/all-MiniLM-L6-v2"
 
 @pytest.fixture(scope="session")
 def model() -> Embed:
+    if sys.version_info >= (3, 15):
+        pytest.importorskip("onnxruntime", reason="NOT CHECKED: onnxruntime has no release for this Python")
     from huggingface_hub import hf_hub_download
     from onnxruntime import InferenceSession
     from tokenizers import Tokenizer
