@@ -23,7 +23,7 @@ PACKAGES = {
 # These need no requirement: only users who already have them use the fixtures, framework backends and types that import
 # them.
 OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}
-STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
+STANDARD = sys.stdlib_module_names | {"annotationlib", "compression"}  # since Python 3.14
 
 
 def imported(folder: Path) -> set[str]:
