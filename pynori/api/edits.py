@@ -22,8 +22,9 @@ from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA
 from pynori.api.edit_types import NeedsClient, type_of
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.shapes import FieldShape
-from pynori.api.models import ID_FIELDS, Model
+from pynori.api.models import Model
 from pynori.api.results import stale_index_error
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled

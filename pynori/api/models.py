@@ -42,6 +42,7 @@ from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.id_fields import find_id_field, warn_if_hidden
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.marks import CLASS, marks_in_root
@@ -65,7 +66,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Key = str | int | UUID  # a whole id, or what follows the prefix of its collection
-ID_FIELDS = ("id", "Id")
 
 
 class Model(Generic[T]):
@@ -313,8 +313,7 @@ class ClassModel(Model[T]):
         self._has_good_aliases = False  # Checked at the first write, because a class with bad aliases may still read.
         self.collection = "And".join(sorted(plural(shape.of.__name__) for shape in self.shapes))
         self.is_passive = all(shape.is_passive for shape in self.shapes)
-        first_class_fields = self.shapes[0].by_attribute
-        self._id = next((first_class_fields[name] for name in ID_FIELDS if name in first_class_fields), None)
+        self._id = find_id_field(self.shapes[0])
         self.has_id = self._id is not None
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
         # A string field receives the document's whole id. A number or a UUID is stored as the program has set it.
@@ -349,6 +348,8 @@ class ClassModel(Model[T]):
                     return loaded
         members = members_of(stored.json)
         members.pop(METADATA, None)
+        if stored.id and self._id is not None and self._id_is_text:
+            warn_if_hidden(self._id, members.get(self._id.name), stored.id)
         return self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
 
     def current(self, members: Members) -> Members:

@@ -78,8 +78,7 @@ part must not exist yet. When the condition does not hold, the status is 412 and
 
 A version is a hash of the definition as the caller may see it, and is the same on all nodes. An ETL or CDC task gets a
 new id at each change; `Name` in the response is the id under which it can always be read. A conditional request
-deploys one index, analyzer or sorter at a time. While a node runs version 0.2.0, two conditional changes in the same
-instant may both succeed if they concern an index, a subscription, an analyzer, a sorter or the server.
+deploys one index, analyzer or sorter at a time.
 
 ## Repeating a write
 

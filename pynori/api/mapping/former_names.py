@@ -26,6 +26,8 @@ from pynori.api.values import registered, to_json
 from pynori.errors import InvalidQuery
 from pynori.runtime.reporting.callers import warn_caller
 
+_NULL = msgspec.Raw(b"null")
+
 
 class CurrentForm:
     """Converts the JSON of one annotation. Each method returns its very argument if that has the current form.
@@ -112,7 +114,12 @@ class CurrentForm:
                 _move(members, source, field.name)
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
-                members.pop(name, None)
+                overridden = members.pop(name, _NULL)
+                if name in field.former_names and overridden != _NULL and members.get(field.name) == _NULL:
+                    warn_caller(
+                        f"a null under '{source}' hides a value under the former name '{name}', and the next write "
+                        "drops that value. To keep it, remove the null through a collection of dicts."
+                    )
         for field in shape.fields:
             if field.name in members:
                 members[field.name] = self._convert_value(field.kind, members[field.name])

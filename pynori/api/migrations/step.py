@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.api.document import Document, body_of
+from pynori.api.document import METADATA, Document, body_of
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
@@ -81,6 +81,8 @@ class MigrationStep:
 
         def encode() -> bytes:
             members = {**mark, **model.members(writer.prepare_mapping(value) if model is DICTS else value)}
+            if _is_from_other_collection(value, collection):
+                members[METADATA].pop("@expires", None)
             model.note_id(None, members, copy.id)
             return body_of(members, collection)
 
@@ -155,6 +157,10 @@ class MigrationStep:
             copy = self._copy_of(self._workspace.source.generate_id(id))
             if copy.document is None:
                 return copy
+
+
+def _is_from_other_collection(value: object, collection: str) -> bool:
+    return isinstance(value, Document) and bool(value.collection) and folded(value.collection) != folded(collection)
 
 
 def _validate_collection(collection: object, id: str) -> str:

@@ -23,12 +23,13 @@ from pynori.api.computed import Computed, computed, source_of, value_under
 from pynori.api.document import METADATA, Members, members_of
 from pynori.api.mapping import codec, dumpers
 from pynori.api.mapping.converters import converted_field
+from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.origins import Origin, Source, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of, types_within
 from pynori.api.mapping.survival import loss_of
-from pynori.api.models import ID_FIELDS, Model, field_loader
+from pynori.api.models import Model, field_loader
 from pynori.api.querying.fields import Field, path_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, items_of, key_in, stored_name
 from pynori.api.values import to_json

@@ -30,9 +30,10 @@ import msgspec
 
 from pynori.api.document import METADATA, Document
 from pynori.api.mapping import codec, dumpers, shapes
+from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
-from pynori.api.models import ID_FIELDS, no_such_field
+from pynori.api.models import no_such_field
 from pynori.api.querying.rql import escaped, name_in_rql, name_of_items
 from pynori.api.values import registered, to_json
 from pynori.errors import UnknownField
