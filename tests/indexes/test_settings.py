@@ -131,14 +131,19 @@ def test_default_analyzers(run: Run) -> None:
 def test_batches_in_a_row_stay_on_one_thread() -> None:
     """Also when several threads have been started."""
     names = []
+    all_started = threading.Barrier(limits.INDEX_THREADS)
 
     def batch() -> BatchOutcome:
         names.append(threading.get_ident())
         return BatchOutcome(IndexProgress(), [], 0)
 
+    def overlapping_batch() -> BatchOutcome:
+        all_started.wait(60)
+        return batch()
+
     async def main() -> None:
         threads = IndexThreads()
-        await asyncio.gather(*(threads.run(batch, "Normal") for _ in range(limits.INDEX_THREADS)))
+        await asyncio.gather(*(threads.run(overlapping_batch, "Normal") for _ in range(limits.INDEX_THREADS)))
         for _ in range(6):
             await threads.run(batch, "Normal")
         threads.close()
