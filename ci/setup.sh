@@ -53,7 +53,8 @@ groups = {"build": settings["build-system"]["requires"], "runtime": project["dep
 print(*(each for name in sys.argv[2:] for each in groups[name]), sep="\n")
 EOF
     # Few modules of these packages are ever imported.
-    "$venv/bin/python" -m pip install --quiet --no-compile --requirement "$venv/requirements.txt"
+    "$venv/bin/python" -m pip install --quiet --no-compile --requirement "$venv/requirements.txt" \
+        ${constraints:+--constraint "$constraints"}
 }
 
 # Makes $venv/bin/pynori run this checkout. Returns at once when nothing has changed.
