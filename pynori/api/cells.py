@@ -311,13 +311,26 @@ def omitted_names(stored: list[Any], edited: list[Any]) -> set[str]:
     if not stored or not edited:
         return set()
     names = omitted_names(values_at(stored, (None,)), values_at(edited, (None,)))
-    for name in {name for value in stored if isinstance(value, dict) for name in value}:
-        old = values_at(stored, (name,))
-        new = values_at(edited, (name,))
-        if len(new) < len(old) and any(isinstance(value, dict) and name not in value for value in edited):
+    edited_by_name = _group_by_name(edited)
+    edited_count = sum(isinstance(value, dict) for value in edited)
+    for name, stored_values in _group_by_name(stored).items():
+        edited_values = edited_by_name.get(name, [])
+        old = values_at(stored_values, ())
+        new = values_at(edited_values, ())
+        if len(new) < len(old) and len(edited_values) < edited_count:
             names.add(name)
         names |= omitted_names(old, new)
     return names
+
+
+def _group_by_name(values: list[Any]) -> dict[str, list[Any]]:
+    """Return what the objects among some values have under each key, nulls included."""
+    groups: dict[str, list[Any]] = {}
+    for value in values:
+        if isinstance(value, dict):
+            for name, part in value.items():
+                groups.setdefault(name, []).append(part)
+    return groups
 
 
 def values_at(rows: Iterable[Any], path: Path) -> list[Any]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pynori.api.document import METADATA, OF_ONE_READ, Document, Members, as_stored, decode, members_of, unwritable
@@ -22,9 +22,14 @@ def encode_untyped(value: Any) -> bytes:
     return add_declared_marks(value, text)
 
 
-def encode_all_untyped(values: Iterable[Any]) -> list[bytes]:
-    """As `encode_untyped`, without a call of Python code for each value unless a class is `marked`."""
-    return list(map(encode_untyped if history.has_marked_classes else to_json, values))
+def encode_all_untyped(values: Sequence[Any]) -> list[bytes]:
+    """As `encode_untyped`, without a call of Python code for each value if they are plain data."""
+    texts = list(map(to_json, values))
+    if not history.has_marked_classes:
+        return texts
+    from pynori.api.mapping.instances import add_declared_marks, is_plain_data  # slow to import
+
+    return texts if is_plain_data(values) else list(map(add_declared_marks, values, texts))
 
 
 def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview:

@@ -139,4 +139,5 @@ def test_the_validator_of_a_parent_gets_the_given_names_of_a_nested_object(memor
             return {"cents": price["amount"] * 100} if "amount" in price else price
 
     offers = memory.collection(Offer)
-    assert offers[offers.put({"price": {"amount": 3}})].price.amount == 300
+    with pytest.warns(RuntimeWarning, match="price names a field by its attribute"):
+        assert offers[offers.put({"price": {"amount": 3}})].price.amount == 300

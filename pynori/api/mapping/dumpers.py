@@ -37,6 +37,7 @@ from pynori.api.mapping.given_names import (
     omissible_values,
     reads_given_value,
     rename,
+    warn_of_given_names,
 )
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.layouts import layout_of
@@ -273,7 +274,7 @@ def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
     if dumper is None:
         return None
     if reads_given_value(shape, field):
-        dumper = partial(_dump_with_given_names, dumper)
+        dumper = partial(_dump_with_given_names, f"{shape.of.__name__}.{field.attribute}", dumper)
     kinds = list(types_within(field.kind))
     if not (shape.root or any(is_named_tuple(kind) or (shape_of(kind) and get_args(kind)) for kind in kinds)):
         return dumper
@@ -296,8 +297,11 @@ def _field_dumper(shape: Shape, field: FieldShape) -> Dumper | None:
     return dump
 
 
-def _dump_with_given_names(dumper: Dumper, value: Any) -> Any:
-    return _if_unmatched(value, dumper(value))
+def _dump_with_given_names(title: str, dumper: Dumper, value: Any) -> Any:
+    dumped = dumper(value)
+    if dumped is not value and has_matched(dumped):
+        warn_of_given_names(title)
+    return _if_unmatched(value, dumped)
 
 
 def _keeps_scalars(value: Any, loaded: Any) -> bool:

@@ -2,7 +2,7 @@
 
 **Invariant:** a value whose attribute or stored name names a field of the class reaches that field. A name under which
 the class reads documents comes first. Every write applies this through its dumper (`dumpers.py`), at any depth.
-A class whose validator reads the given names gets them unchanged, also those of the objects inside.
+A class whose validator reads the given names gets them unchanged, also those of the objects inside, with a warning.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any, get_args
 import msgspec
 
 from pynori.api.mapping.shapes import FieldShape, Shape, bare
+from pynori.runtime.reporting.callers import warn_caller
 
 
 class Matched(dict[str, Any]):
@@ -40,7 +41,17 @@ def match_names(union: Sequence[Shape], target: Shape, attributes: Mapping[str, 
         if sources:
             new_names[sources[0]] = field.name
             del unread[sources[0]]
-    return {} if new_names and _reads_given_names(target) else new_names
+    if new_names and _reads_given_names(target):
+        warn_of_given_names(target.of.__name__)
+        return {}
+    return new_names
+
+
+def warn_of_given_names(title: str) -> None:
+    warn_caller(
+        f"a value for {title} names a field by its attribute instead of its alias. A validator gets it as it is, and "
+        "it is dropped unless that converts it. Use the alias, or set populate_by_name."
+    )
 
 
 def _reads_given_names(shape: Shape) -> bool:

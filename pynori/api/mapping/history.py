@@ -46,7 +46,7 @@ def marked(mark: str, *, formerly: Iterable[str] = ()) -> Callable[[Class], Clas
     """Return a class decorator that sets what documents store in `@class`, in place of the name of the class.
 
     Example: `@pynori.marked("user-created", formerly=["Created"])`. Subclasses do not inherit the mark.
-    Every write of an instance stores the mark, even outside a union or a typed collection.
+    The mark is stored wherever an annotation names the class, even outside a union, and in plain dicts and lists.
 
     Args:
         mark: The mark to store.

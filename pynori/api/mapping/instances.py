@@ -1,14 +1,17 @@
 """Writes and compares the instances that no annotation describes, as in a dict, in `db.put` or in a migration.
 
-**Invariant:** an instance of a `marked` class, or of a subclass of one, is stored with its mark by every writer, and
+**Invariant:** an instance of a `marked` class, or of a subclass of one, is stored with its mark by all of these, and
 the dumper of its class writes what is inside it. A value without such an instance is written by `to_json` alone.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import gc
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, ValuesView
 from contextlib import suppress
+from types import NoneType
 from typing import Any, Final, NamedTuple
 
 from pynori.api.mapping.contents import shapes_within
@@ -17,18 +20,33 @@ from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.marks import CLASS, CLASS_SUFFIX
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.values import StoredFloat, decode_with_texts, registered, to_json
+from pynori.runtime.time.builtin import Builtin
 
 SEQUENCES: Final = (list, tuple, set, frozenset, deque, ValuesView)
-SCALARS: Final = frozenset((str, int, float, StoredFloat, bool, type(None)))
+SCALARS: Final = frozenset((str, int, float, StoredFloat, bool, NoneType))
+_PLAIN_TYPES: Final = frozenset((dict, list, tuple, str, int, float, bool, NoneType, Builtin.DATE, Builtin.DATETIME))
 MarkRule = Callable[[type], bool]  # whether the instances of a class need their mark
 
 
 def find_shape(value: object) -> Shape | None:
-    """Return the shape of an object's class, or None if it has none or its annotations cannot be resolved."""
+    """Return the shape of an object's class, or None if it has none."""
     try:
         return shape_of(type(value))
     except NameError:
-        return None
+        return _shape_without_types(type(value))
+
+
+def _shape_without_types(kind: Any) -> Shape | None:
+    """Return a shape whose fields are Any, for a class whose annotations cannot be resolved."""
+    if hasattr(kind, "__struct_fields__"):
+        names = zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True)
+        return Shape(kind, "msgspec", [FieldShape(attribute, name, Any) for attribute, name in names], False)
+    if hasattr(kind, "__attrs_attrs__"):
+        return Shape(kind, "attrs", [FieldShape(field.name, field.name, Any) for field in kind.__attrs_attrs__], False)
+    if dataclasses.is_dataclass(kind):
+        fields = [FieldShape(field.name, field.name, Any) for field in dataclasses.fields(kind)]
+        return Shape(kind, "dataclass", fields, False)
+    return None
 
 
 def is_instance(value: object) -> bool:
@@ -59,8 +77,8 @@ def _parts_of(value: Any, written: Any) -> Iterator[_Part]:
         if isinstance(value, SEQUENCES) and len(value) == len(written):
             yield from map(_Part, range(len(written)), value)
     elif isinstance(value, Mapping):
-        if all(key in written for key in value):
-            yield from (_Part(key, part) for key, part in value.items())
+        if all(str(key) in written for key in value):
+            yield from (_Part(str(key), part) for key, part in value.items())
         elif len(value) == len(written) and type(value) is not OrderedDict:  # The libraries order that differently.
             yield from map(_Part, list(written), value.values())
     elif (shape := find_shape(value)) is not None:
@@ -79,9 +97,25 @@ def _extras_of(instance: object) -> dict[str, Any]:
 
 def add_declared_marks(value: object, text: bytes) -> bytes:
     """Return the JSON `text` of a value with the marks of its `marked` classes."""
-    if not _holds_marked(value):
+    if is_plain_data(value) or not _holds_marked(value):
         return text
-    return to_json(_add_marks(value, decode_with_texts(text), is_marked))
+    return to_json(_add_declared(value, decode_with_texts(text)))
+
+
+def _add_declared(value: object, written: Any) -> Any:
+    if is_instance(value):
+        return _add_marks(value, written, is_marked) if _holds_marked(value) else written
+    for part in _parts_of(value, written):
+        written[part.place] = _add_declared(part.value, written[part.place])
+    return written
+
+
+def is_plain_data(value: object) -> bool:
+    """Return True only if a value without cycles has no instance. It runs no Python code for each of the parts."""
+    level = [value]
+    while level and _PLAIN_TYPES.issuperset(map(type, level)):
+        level = gc.get_referents(*level)
+    return not level
 
 
 def is_marked(kind: type) -> bool:
@@ -111,8 +145,11 @@ def _holds_marked(value: object) -> bool:
 def mark_member(instance: object) -> dict[str, str]:
     """Return the property that names the class of an instance, or {} if its stored form has none."""
     kind = type(instance)
-    shape = find_shape(instance)
-    if shape is None or shape.root is not None or has_struct_tag(kind) or registered(kind):
+    try:
+        has_properties = (shape := shape_of(kind)) is not None and shape.root is None
+    except NameError:  # This program cannot read the class, but another may know a declared mark.
+        has_properties = is_marked(kind)
+    if not has_properties or has_struct_tag(kind) or registered(kind):
         return {}
     return {CLASS: marks_of(kind)[0]}
 
@@ -168,26 +205,35 @@ class _ComparedInstance(dict[str, Any]):
     """The properties of an instance. It equals a stored object that has them, unless that has another class's mark."""
 
     def __init__(self, properties: Mapping[str, Any], marks: tuple[str, ...]) -> None:
-        super().__init__(_without_marks(properties))
+        super().__init__(_without_mark(properties))
         self._marks = (None, *marks)
+        self.typed_form: object = None  # what the dumper of its class writes, which it equals too
 
     def __eq__(self, stored: object) -> bool:
-        return isinstance(stored, dict) and stored.get(CLASS) in self._marks and dict(self) == _without_marks(stored)
+        if not isinstance(stored, dict) or stored.get(CLASS) not in self._marks:
+            return False
+        return dict(self) == _without_mark(stored) or self.typed_form == stored
 
     def __ne__(self, stored: object) -> bool:
         return not self == stored
 
 
-def _without_marks(properties: Mapping[str, Any]) -> dict[str, Any]:
+def _without_mark(properties: Mapping[str, Any]) -> dict[str, Any]:
     return {name: part for name, part in properties.items() if name != CLASS}
 
 
-def as_operand(value: Any, written: Any) -> Any:
-    """Return the decoded JSON of a value, in which each instance equals its stored form, marked or not."""
+def as_operand(value: Any, written: Any, is_in_instance: bool = False) -> Any:
+    """Return the decoded JSON of a value, in which each instance equals what any writer stores for it."""
+    is_object = isinstance(written, dict) and is_instance(value)
     for part in _parts_of(value, written):
-        written[part.place] = as_operand(part.value, written[part.place])
-    if not isinstance(written, dict) or not is_instance(value):
+        written[part.place] = as_operand(part.value, written[part.place], is_in_instance or is_object)
+    if not is_object:
         return written
     marks = (*marks_of(type(value)), *marks_of(type(_unwrap(value))))
-    has_own_property = CLASS in written and written[CLASS] not in marks
-    return written if has_own_property else _ComparedInstance(written, marks)
+    if CLASS in written and written[CLASS] not in marks:  # It is a field of the class.
+        return written
+    operand = _ComparedInstance(written, marks)
+    if not is_in_instance:
+        with suppress(TypeError, ValueError):  # No typed collection can have stored it then.
+            operand.typed_form = as_operand(value, dump_instance(value, False, is_marked), is_in_instance=True)
+    return operand

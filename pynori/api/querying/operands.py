@@ -19,7 +19,6 @@ from pynori.api.document import decode
 from pynori.api.mapping import codec, dumpers, loaders, shapes
 from pynori.api.mapping.instances import as_operand
 from pynori.api.querying.paths import LISTS, FieldPath
-from pynori.api.untyped import encode_untyped
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin
@@ -109,7 +108,7 @@ def _untyped(value: object, path: FieldPath) -> Any:
     if isinstance(value, Decimal) and not value.is_finite():
         return float(value)
     try:
-        return as_operand(value, decode(encode_untyped(value)))
+        return as_operand(value, decode(to_json(value)))
     except codec.MISFITS as error:
         raise InvalidArgument(f"'{path.title}' cannot be compared with {value!r:.60}: {error}") from error
 

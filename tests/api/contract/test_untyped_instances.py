@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import OrderedDict
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from typing import Any
 
@@ -158,3 +158,26 @@ def test_a_model_keeps_the_fields_and_marks_of_subclasses_and_extras(memory):
 def test_classes_without_a_declared_mark_are_stored_without_one(memory):
     memory.put("rows/1", {"shipment": Shipment(Parcel(1))})
     assert memory.get("rows/1") == {"shipment": {"parcel": {"content": 1}}}
+
+
+def test_an_instance_equals_what_each_writer_stores_for_it(memory):
+    class Reminder(Memo):
+        day: int
+
+    @dataclass
+    class Shelf:
+        binder: Binder
+
+    binder = Binder(memo=Reminder(day=1))
+    rows = memory.collection("Rows")
+    alone = rows.put({"binder": binder})
+    beside_marked = rows.put({"binder": binder, "note": StructNote("a")})
+    memory.collection(Shelf, "Rows").put(Shelf(binder))
+    assert rows[alone]["binder"] == rows[beside_marked]["binder"]
+    assert rows.where(rows.fields.binder == binder).count() == 3
+
+
+def test_marks_need_no_resolvable_annotations(memory):
+    envelope = pynori.marked("envelope")(make_dataclass("Envelope", [("content", "NeverImported")]))
+    memory.put("rows/1", envelope(StructNote("a")))
+    assert memory.get("rows/1") == {"@class": "envelope", "content": {"@class": "struct-note", "text": "a"}}
