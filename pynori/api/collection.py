@@ -593,7 +593,7 @@ class Collection(Generic[T]):
 
     @ordered("_database")
     def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
-        """Apply a function to every document once, and return how many documents this call changed.
+        """Apply a function once to every document of any class, and return how many documents this call changed.
 
         Progress is recorded in the collection `@migrations`, so an interrupted migration resumes where it stopped,
         and a finished one does nothing. It is safe to call at every start, also from several processes.

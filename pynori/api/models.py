@@ -42,7 +42,7 @@ from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.id_fields import find_id_field, warn_if_hidden
+from pynori.api.mapping.id_fields import find_id_field, warn_if_hidden, warn_if_misplaced
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.marks import CLASS, marks_in_root
@@ -341,16 +341,22 @@ class ClassModel(Model[T]):
             except codec.MISFITS:
                 self._reads_whole = None  # it may forbid unknown fields
             else:
-                has_id = (
-                    self._id is None or not self._id_is_text or getattr(loaded, self._id.attribute, None) == stored.id
-                )
-                if has_id and type(loaded) is self._reads_whole:
-                    return loaded
+                if type(loaded) is self._reads_whole:
+                    if self._id is None or getattr(loaded, self._id.attribute, None) == stored.id:
+                        return loaded
+                    if not self._id_is_text:
+                        return self._check_key(loaded, stored.id)
         members = members_of(stored.json)
         members.pop(METADATA, None)
         if stored.id and self._id is not None and self._id_is_text:
             warn_if_hidden(self._id, members.get(self._id.name), stored.id)
-        return self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
+        loaded = self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
+        return self._check_key(loaded, stored.id)
+
+    def _check_key(self, value: T, id: str) -> T:
+        if id and self._id is not None and not self._id_is_text:
+            warn_if_misplaced(self._id, self.fixed_key_of(value), id)
+        return value
 
     def current(self, members: Members) -> Members:
         return self._form.of_members(members)

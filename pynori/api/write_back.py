@@ -67,7 +67,7 @@ def put_table(
         rows: Iterator[Row] = stream
         if columns is not None:
             rows = check_own_ids(documents, rows) if id == "id" else rows
-            rows = _select(rows, list(columns) if id is None else [id, *columns])
+            rows = _select(rows, list(columns) if id is None else [id, *columns], _other_names(documents))
         if id is None:
             new_rows = NewRows(documents.model.kind, table)
             values = map(new_rows.restore, rows) if new_rows.is_needed else rows
@@ -86,10 +86,21 @@ def _is_materialized(table: Any) -> bool:
     return isinstance(table, Results) or any(isinstance(table, loaded(*name) or ()) for name in names)
 
 
-def _select(rows: Iterable[Row], columns: list[str]) -> Iterator[Row]:
+def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
+    """Return all names of each renamed field, by any of them."""
+    fields = (field for base in documents.model.shapes for shape in base.family() for field in shape.renamed)
+    return {name: field.read_names for field in fields for name in field.read_names}
+
+
+def _select(rows: Iterable[Row], columns: list[str], other_names: dict[str, tuple[str, ...]]) -> Iterator[Row]:
+    """Yield some cells of each row. A null is padding, and left out, if another name of its field has a value."""
+
+    def is_padding(row: Row, name: str) -> bool:
+        return any(row.get(other) is not None for other in other_names.get(name, ()))
+
     for row in rows:
         try:
-            yield {name: row[name] for name in columns}
+            yield {name: row[name] for name in columns if row[name] is not None or not is_padding(row, name)}
         except KeyError as error:
             raise InvalidArgument(f"the table has no column {error}. It has: {', '.join(row):.200}.") from None
 

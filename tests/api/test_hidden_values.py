@@ -1,8 +1,9 @@
 """A class or a copy hides no stored value in silence."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from typing import Annotated
 
+import pydantic
 import pytest
 
 from pynori import Formerly, Migration
@@ -64,3 +65,59 @@ def test_an_archived_copy_does_not_expire_with_its_original(db):
     db.collection("Carts").put({"total": 1}, id=1, ttl=3_600)
     db.migrate([Migration("archive", "Carts", archive)])
     assert ["@expires" in db.get(id).metadata for id in ("carts/1", "carts/2", "archives/1")] == [True, True, False]
+
+
+def test_a_read_warns_of_a_number_that_leads_to_another_document(db):
+    @dataclass
+    class Seat:
+        id: int
+
+    seats = db.collection(Seat)
+    seats.put(Seat(1))
+    db.put("seats/101", db.get("seats/1"))
+    with pytest.warns(RuntimeWarning, match="would replace another document") as warnings:
+        assert [seats[1], seats[101]] == [Seat(1), Seat(1)]
+    assert len(warnings) == 1
+
+
+@dataclass
+class Location:
+    town: Annotated[str | None, Formerly("city")] = None
+
+
+@pytest.mark.parametrize(
+    ("kind", "wrap", "path"),
+    [
+        (dict[str, Location], lambda item: {"home": item}, "at.home.town"),
+        (dict[str, list[Location]], lambda item: {"home": [item]}, "at.home[].town"),
+        (tuple[Location, Location], lambda item: [item, item], "at[].town"),
+        (list[list[Location]], lambda item: [[item]], "at[].town"),
+        (pydantic.RootModel[list[Location]], lambda item: [item], "at[].town"),
+        (pydantic.RootModel[Location], lambda item: item, "at.town"),
+        (Location | list[Location], lambda item: [item], "at[].town"),
+    ],
+)
+def test_rql_follows_former_names_through_containers(memory, kind, wrap, path):
+    locations = [{"city": "Ulm"}, {"town": "Ulm"}, {"city": "Rome"}]
+    memory.collection("Rows").put_many({"at": wrap(location)} for location in locations)
+    rows = memory.collection(make_dataclass("Row", [("at", kind)]))
+    assert rows.count(f"{path} = 'Ulm'") == 2
+    assert rows.where(f"{path} != 'Ulm'").delete() == 1
+
+
+@pytest.mark.parametrize(("column", "towns"), [("town", ["ulm", "ROME"]), ("city", ["ULM", "rome"])])
+def test_the_padding_of_a_named_column_erases_nothing(db, column, towns):
+    rows = db.collection("Locations")
+    keys = rows.put_many([{"city": "ulm"}, {"town": "rome"}])
+    frame = rows.where().all().to_pandas()
+    frame[column] = frame[column].str.upper()
+    locations = db.collection(Location)
+    locations.put_many(frame, id="id", columns=[column])
+    assert [locations[key].town for key in keys] == towns
+
+
+def test_a_migration_through_one_class_warns_when_it_changes_another(memory):
+    coin, voucher = (make_dataclass(name, [("amount", int)]) for name in ("Coin", "Voucher"))
+    memory.collection(coin | voucher, "Rows").put_many([coin(1), voucher(2)])
+    with pytest.warns(RuntimeWarning, match="documents of other classes"):
+        memory.collection(coin, "Rows").migrate(lambda row: row.update(amount=0), name="reset")

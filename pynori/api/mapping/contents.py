@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, get_type_hints
+from typing import Any, get_args, get_type_hints
 
 from pynori.api.mapping import shapes
 from pynori.api.mapping.shapes import Shape, bare, origin_of, shape_of
@@ -29,6 +29,24 @@ def content_of(kind: Any) -> Any:
             hints = get_type_hints(origin, include_extras=True)
             return tuple.__class_getitem__(tuple(bind_field(bare(kind), name, hint) for name, hint in hints.items()))
     return None
+
+
+def stored_options(kind: Any) -> list[Any]:
+    """Return the members of a union, with its content in place of each class that has no named properties."""
+    options = shapes.options_of(kind)
+    for option in options:
+        if (content := content_of(option)) is not None:
+            options += [inner for inner in shapes.options_of(content) if inner not in options]
+    return [option for option in options if content_of(option) is None]
+
+
+def with_item_kinds(kinds: list[Any]) -> list[Any]:
+    """Return some annotations, and those of the items of their arrays and of the arrays within."""
+    kinds = list(kinds)
+    for kind in kinds:
+        for sequence in filter(shapes.is_sequence, stored_options(kind)):
+            kinds += [item for item in get_args(bare(sequence)) if item is not ... and item not in kinds]
+    return kinds
 
 
 def shapes_within(kind: Any, entered: list[Any] | None = None) -> Iterator[Shape]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from uuid import UUID
+
 import msgspec
 
 from pynori.api.document import decode
@@ -33,9 +35,22 @@ def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, id: str) -> None
     The id of another document is not such a value, since a copy has that of its original.
     """
     value: object = None if text is None else decode(text)
-    if value in (None, "", id) or "/" in str(value) or folded(id.rpartition("/")[2]) == folded(str(value)):
+    if value in (None, "", id) or "/" in str(value) or _is_key_of(id, value):
         return
     warn_caller(
         f"a document has a property '{field.name}' that is not its id. The class gets the id in its place, and a put "
         "overwrites the property. To keep it, give it another name with a migration."
     )
+
+
+def warn_if_misplaced(field: FieldShape, key: object, id: str) -> None:
+    """Warn if the number or UUID in an id field leads to another document than the one from which it was read."""
+    if type(key) in (int, UUID) and not id.endswith(f"/{key}") and not _is_key_of(id, key):
+        warn_caller(
+            f"the field '{field.attribute}' of an object does not match the id of its document, so a put would replace "
+            "another document. Use update(), or correct the field or the id with a migration."
+        )
+
+
+def _is_key_of(id: str, key: object) -> bool:
+    return folded(id.rpartition("/")[2]) == folded(str(key))

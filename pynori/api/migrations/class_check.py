@@ -8,6 +8,7 @@ from pynori.api.document import members_of
 from pynori.api.documents import Documents
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.errors import DocumentDoesNotFit
+from pynori.runtime.reporting.callers import warn_caller
 
 
 def check_results(documents: Documents[Any], versions: list[tuple[Stored, ReceivedDocument]]) -> None:
@@ -17,6 +18,11 @@ def check_results(documents: Documents[Any], versions: list[tuple[Stored, Receiv
     is a document that did fit before. The other lacks a required field that the function has added to another document,
     which became valid by that.
     """
+    if any(documents.model.is_foreign(before) for before, _ in versions):
+        warn_caller(
+            f"the migration also changes the documents of other classes in '{documents.name}'. "
+            'To leave those alone, test document.get("@class") in its function.'
+        )
     misfits = {after.id: error for _, after in versions if (error := _misfit(documents, after)) is not None}
     if not misfits:
         return

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.mapping import codec, dumpers, shapes
+from pynori.api.mapping.contents import stored_options, with_item_kinds
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
@@ -266,15 +267,16 @@ class _Names:
             return
         kinds = [self._kind]
         for index in range(first, len(path.parts)):
-            name, bracket, _ = path.parts[index].partition("[")
-            options = (option for kind in kinds for option in shapes.options_of(kind))
+            name = path.parts[index].partition("[")[0]
+            options = [option for kind in kinds for option in stored_options(kind)]
             family = [shape for base in filter(None, map(shapes.shape_of, options)) for shape in base.family()]
             fields = [shape.by_name[name] for shape in family if name in shape.by_name]
             fields = fields or [shape.by_attribute[name] for shape in family if name in shape.by_attribute]
-            if not fields:
-                return
-            yield index, fields, family
-            kinds = [shapes.item_of(shapes.sole(field.kind)) if bracket else field.kind for field in fields]
+            if fields:
+                yield index, fields, family
+            kinds = [*(field.kind for field in fields), *map(shapes.item_of, filter(shapes.is_mapping, options))]
+            if "[" in path.parts[index]:
+                kinds = with_item_kinds(kinds)
 
     def _fields_along(self, path: Path) -> Iterator[tuple[int, list[Shape], FieldShape | None]]:
         """Walk a path for as far as classes describe it.
