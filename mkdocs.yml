@@ -127,7 +127,7 @@ nav:
           - Python API: python-reference.md
           - Expressions API: expressions-reference.md
           - asyncio API: asyncio-reference.md
-          - cli.md
+          - Command line: cli.md
           - settings.md
           - http.md
           - metrics.md
