@@ -37,3 +37,24 @@ def test_phrases_capitals_and_other_conditions() -> None:
         assert search(db, "jose", "unaccented(search(Name, '{0}')) and not search(Name, '{0}')") == {"José Álvarez"}
         with pytest.raises(InvalidQuery, match="only at the end"):
             search(db, "*varez")
+
+
+def test_phrases_and_proximity_agree_with_a_field_without_accents() -> None:
+    chance = random.Random(SEED)
+    words = ["ma", "má", "mà", "hoa", "hòa", "hóa", "độ", "do", "tự"]
+    names = [" ".join(chance.choices(words, k=14)) for _ in range(40)]
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name, "Plain": fold(name)} for name in names])
+        for name in names[:10]:
+            assert search(db, f'"{fold(name)}"') == {name}
+            typed = " ".join(fold(name).split()[:3])
+            expected = search(db, typed, "proximity(search(Plain, '{}'), 1)")
+            assert search(db, typed, "unaccented(proximity(search(Name, '{}'), 1))") == expected
+
+
+def test_other_scripts() -> None:
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name} for name in ["Οδός", "ΟΔΟΣ", "北京", "京北", "한국", "하늘"]])
+        assert search(db, "οδος") == {"Οδός", "ΟΔΟΣ"}
+        assert search(db, "北京") == {"北京"}
+        assert search(db, "한국") == {"한국"}

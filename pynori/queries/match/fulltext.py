@@ -16,6 +16,7 @@ import math
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, cast
 
 from pynori_core.index import Matches, matches_of_wildcards, terms_near
@@ -27,7 +28,7 @@ from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEAR
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions, unescape
-from pynori.queries.match.spellings import find_phrases, find_spellings
+from pynori.queries.match.spellings import Spellings
 from pynori.queries.match.written import checked_part, written_as
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Comparison, Path, as_path, is_call
@@ -154,6 +155,10 @@ class FullText:
 
     # ---- search
 
+    @cached_property
+    def _spellings(self) -> Spellings:
+        return Spellings(self._snapshot)
+
     @contextmanager
     def unaccented(self) -> Iterator[None]:
         """Searches inside this context match each word with any accents."""
@@ -221,18 +226,27 @@ class FullText:
         if _is_pattern(piece.removesuffix("*")):
             raise InvalidQuery(f"unaccented() takes a wildcard only at the end of a word, got '{piece[:60]}'")
         word = self._pattern_of(field, piece).removesuffix("*")
-        prefixes = find_spellings(self._snapshot, field.number, word, is_prefix=True)
+        prefixes = self._spellings.find_words(field.number, word, is_prefix=True)
         searched_words += [f"{prefix}*" for prefix in prefixes]
         matches = Matches.union_all([self._snapshot.prefix(field.number, prefix, within=within) for prefix in prefixes])
         self._charge_budget(len(matches))
         return self._add_constant(matches, field)
 
-    def _unaccented_phrase(
-        self, field: IndexField, terms: Sequence[tuple[str, int]], within: Matches | None, searched_words: list[str]
+    def _searched_phrase(
+        self,
+        field: IndexField,
+        terms: Sequence[tuple[str, int]],
+        slop: int,
+        within: Matches | None,
+        searched_words: list[str],
     ) -> Matches:
-        phrases = find_phrases(self._snapshot, field.number, terms)
+        """Match the terms of a search, within `unaccented()` in every spelling, and add them to `searched_words`."""
+        if not self._ignores_accents:
+            searched_words += [term for term, _ in terms]
+            return self._phrase(field, terms, slop, within)
+        phrases = self._spellings.find_phrases(field.number, terms, slop)
         searched_words += sorted({term for phrase in phrases for term, _ in phrase})
-        return Matches.union_all([self._phrase(field, phrase, 0, within) for phrase in jobs.checked(phrases)])
+        return Matches.union_all([self._phrase(field, phrase, slop, within) for phrase in jobs.checked(phrases)])
 
     def _words(self, field: IndexField, text: str, within: Matches | None, searched_words: list[str]) -> Matches | None:
         """Match a piece of a search that is not a pattern, and add its terms to `searched_words`."""
@@ -240,13 +254,7 @@ class FullText:
             searched_words.append(lower(text))
             return self._equal(field, text, within)
         terms = self._analyzer(field.name).terms(text)
-        searched_words += [term for term, _ in terms]
-        if not terms:
-            matches = None
-        elif self._ignores_accents:
-            matches = self._unaccented_phrase(field, terms, within, searched_words)
-        else:
-            matches = self._phrase(field, terms, 0, within)
+        matches = self._searched_phrase(field, terms, 0, within, searched_words) if terms else None
         values = written_as(text)[1:]
         if not values:
             return matches
@@ -387,9 +395,7 @@ class FullText:
         if not field.text:
             raise InvalidQuery(f"proximity() needs a field that is indexed for full-text search, got '{field.name}'")
         terms = self._analyzer(field.name).terms(" ".join(texts).replace('"', " "))
-        searched_words = self._searched_words_of(search)
-        searched_words += [term for term, _ in terms]
-        return self._phrase(field, terms, slop or 0, within)
+        return self._searched_phrase(field, terms, slop or 0, within, self._searched_words_of(search))
 
     # ---- Lucene's syntax
 

@@ -7,8 +7,6 @@ on the word and on the alphabet of the field, and not on the number of its terms
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import product
-from math import prod
 from typing import TYPE_CHECKING, Final
 
 from pynori.errors import LimitExceeded
@@ -24,58 +22,87 @@ _LAST_CHARACTER: Final = "\U0010ffff"
 # An index orders terms only by their first bytes, and a step of the walk adds two characters.
 _WALKED_SIZE_BYTES_MAX: Final = QUERY_TEXT_PART_SIZE_BYTES_MAX - 8
 
-
-def find_spellings(snapshot: IndexSnapshot, field: int, word: str, *, is_prefix: bool) -> list[str]:
-    """Return the word, and the beginnings of terms that differ from it only in accents.
-
-    With `is_prefix`, a spelling may end in a letter of which the word has only a part, as `straß` does for `stras`.
-    """
-    wanted = _without_accents(word)
-    spellings = {word}
-    unvisited = [""] if wanted else []
-    while unvisited:
-        beginning = unvisited.pop()
-        plain = _without_accents(beginning)
-        if is_prefix and plain.startswith(wanted):
-            spellings.add(beginning)
-        elif wanted.startswith(plain):
-            if plain == wanted:
-                spellings.add(beginning)  # It is extended too, since an accent may follow as a character of its own.
-            unvisited += jobs.checked(_extensions(snapshot, field, beginning, wanted[len(plain) :][:1]))
-        _check_count(len(spellings))
-    return sorted(spellings)
+Phrase = list[tuple[str, int]]  # terms with their positions
 
 
-def find_phrases(snapshot: IndexSnapshot, field: int, terms: Sequence[tuple[str, int]]) -> list[list[tuple[str, int]]]:
-    """Return every combination of the spellings of some terms, each of which has its position."""
-    choices = [
-        [(spelling, position) for spelling in find_spellings(snapshot, field, term, is_prefix=False)]
-        for term, position in terms
-    ]
-    if len({position for _, position in terms}) == 1:  # Any one of the terms at a single position matches.
-        return [[term for spellings in choices for term in spellings]]
-    _check_count(prod(map(len, choices)))
-    return list(map(list, product(*choices)))
+class Spellings:
+    """Finds spellings for one query. It reads each alphabet once, since that of Chinese has thousands of letters."""
 
+    def __init__(self, snapshot: IndexSnapshot) -> None:
+        self._snapshot = snapshot
+        # By field and beginning: the characters outside ASCII that follow it, by their first letter without accents.
+        self._alphabets: dict[tuple[int, str], dict[str, list[str]]] = {}
 
-def _extensions(snapshot: IndexSnapshot, field: int, beginning: str, letter: str) -> Iterator[str]:
-    """Yield the beginnings of terms that have one more character, which is either `letter` or not in ASCII."""
-    if len(beginning.encode(errors="surrogatepass")) >= _WALKED_SIZE_BYTES_MAX:
-        return
-    if letter and letter.isascii() and snapshot.terms(field, prefix=beginning + letter, limit=1):
-        yield beginning + letter
-    extension = beginning + _LAST_ASCII
-    while terms := snapshot.terms(field, after=extension + _LAST_CHARACTER, limit=1):
-        term = terms[0][0]
-        # The strings are followed by terms of other types, some of which are also returned as strings.
-        if not isinstance(term, str) or not term.startswith(beginning) or term[: len(extension)] <= extension:
-            return
-        extension = term[: len(extension)]
-        yield extension
+    def find_words(self, field: int, word: str, *, is_prefix: bool) -> list[str]:
+        """Return the word, and the beginnings of terms that differ from it only in accents.
+
+        With `is_prefix`, a spelling may end in a letter of which the word has only a part, as `straß` does for `stras`.
+        """
+        wanted = _without_accents(word)
+        spellings = {word}
+        unvisited = [""] if wanted else []
+        while unvisited:
+            beginning = unvisited.pop()
+            plain = _without_accents(beginning)
+            if is_prefix and plain.startswith(wanted):
+                spellings.add(beginning)
+            elif wanted.startswith(plain):
+                if plain == wanted:
+                    spellings.add(beginning)  # It is extended too, since an accent may be a character of its own.
+                unvisited += self._extensions(field, beginning, wanted[len(plain) :][:1])
+            _check_count(len(spellings))
+        return sorted(spellings)
+
+    def find_phrases(self, field: int, terms: Sequence[tuple[str, int]], slop: int) -> list[Phrase]:
+        """Return the spellings of a phrase. It grows word by word, and only beginnings that occur are continued."""
+        choices = [
+            [(spelling, position) for spelling in self.find_words(field, term, is_prefix=False)]
+            for term, position in terms
+        ]
+        if len({position for _, position in terms}) <= 1:  # Any one of the terms at a single position matches.
+            return [[term for spellings in choices for term in spellings]]
+        phrases = [[term] for term in choices[0]]
+        for spellings in choices[1:]:
+            longer = ([*phrase, term] for phrase in phrases for term in spellings)
+            phrases = [
+                phrase for phrase in jobs.checked(longer) if len(self._snapshot.phrase(field, phrase, slop=slop))
+            ]
+            _check_count(len(phrases))
+        return phrases or [list(terms)]
+
+    def _extensions(self, field: int, beginning: str, letter: str) -> list[str]:
+        """Return the beginnings of terms that have one more character: a form of `letter`, or an accent alone."""
+        if len(beginning.encode(errors="surrogatepass")) >= _WALKED_SIZE_BYTES_MAX:
+            return []
+        alphabet = self._alphabet_after(field, beginning)
+        characters = {*alphabet.get(letter, ()), *alphabet.get("", ())}
+        if letter and letter.isascii() and self._snapshot.terms(field, prefix=beginning + letter, limit=1):
+            characters.add(letter)
+        return [beginning + character for character in characters]
+
+    def _alphabet_after(self, field: int, beginning: str) -> dict[str, list[str]]:
+        if (field, beginning) not in self._alphabets:
+            alphabet: dict[str, list[str]] = {}
+            for character in jobs.checked(self._characters_after(field, beginning)):
+                alphabet.setdefault(_without_accents(character)[:1], []).append(character)
+            self._alphabets[field, beginning] = alphabet
+        return self._alphabets[field, beginning]
+
+    def _characters_after(self, field: int, beginning: str) -> Iterator[str]:
+        """Yield the characters outside ASCII that follow a beginning in some term."""
+        extension = beginning + _LAST_ASCII
+        while terms := self._snapshot.terms(field, after=extension + _LAST_CHARACTER, limit=1):
+            term = terms[0][0]
+            # The strings are followed by terms of other types, some of which are also returned as strings.
+            if not isinstance(term, str) or not term.startswith(beginning) or term[: len(extension)] <= extension:
+                return
+            extension = term[: len(extension)]
+            yield extension[-1]
 
 
 def _without_accents(text: str) -> str:
-    return fold(text.replace("\u0130", "i"))  # Analyzers leave the dotted capital I in upper case.
+    # Analyzers leave the dotted capital I in upper case, and never turn a capital sigma into a final one.
+    return fold(text.replace("\u0130", "i")).replace("\u03c2", "\u03c3")
 
 
 def _check_count(count: int) -> None:
