@@ -113,6 +113,9 @@ def test_a_page_leads_to_its_guide(page: Page, studio_url: str) -> None:
     expect(page.get_by_role("heading", name="Studio", exact=True)).to_be_in_viewport()
     expect(page.get_by_alt_text("A collection in the Studio")).not_to_have_js_property("naturalWidth", 0)
     check_accessibility(page, "manual")
+    click(main(page), "Contents")
+    click(main(page), "asyncio API")
+    expect(main(page).locator("code + br").first).to_be_attached()  # after a signature
 
 
 def test_a_token_that_only_reads(browser: Browser, node: Node) -> None:  # noqa: F811

@@ -1,4 +1,4 @@
-// Draws the tokens of a Markdown page as elements. No string becomes markup, so HTML within a page is left out.
+// Draws the tokens of a Markdown page as elements. No string becomes markup, so HTML other than <br> is left out.
 import type { MarkedToken, Token, Tokens } from "marked";
 import { type ComponentChildren, h } from "preact";
 import { link } from "../../route";
@@ -73,6 +73,8 @@ function drawToken(page: string, token: MarkedToken): ComponentChildren {
     case "br":
     case "hr":
       return h(token.type, {});
+    case "html":
+      return token.text === "<br>" ? <br /> : null;
     case "text":
       return token.tokens ? drawTokens(page, token.tokens) : token.text;
     case "escape":
