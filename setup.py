@@ -12,6 +12,8 @@ builds each variant into a directory of its own, so that none disturbs another:
     tsan      release under the thread sanitizer of gcc
     fuzz      debug under the address and undefined-behaviour sanitizers of clang, instrumented for libFuzzer
     cov       release directives, not optimised, counting executed lines and branches for gcov
+    posix     release directives, not optimised, with the POSIX forms of pynori_system.h in place of Linux's
+    macos     the same for arm64 macOS, with the cross-compiler that ci/macos sets up
 
 PYNORI_LINK_LZ4=1 links the engine with the system's liblz4, so that it runs without the package `lz4`.
 """
@@ -39,9 +41,13 @@ VARIANTS = {
         ["-fsanitize=fuzzer-no-link", "-shared"],
     ),
     "cov": (["-O0", "-g", "--coverage", "-fprofile-update=atomic", "-fprofile-abs-path"], ["--coverage"]),
+    "posix": (["-O0", "-g0", "-DPYNORI_POSIX=1"], []),
+    # A module may leave symbols to the interpreter, so only the compiler can tell that macOS lacks a function.
+    "macos": (["-O0", "-g0", "-Werror=implicit-function-declaration", "-Werror=unguarded-availability-new"], []),
 }
 VARIANT = os.environ.get("PYNORI_VARIANT", "release")
 DEBUG = VARIANT in ("debug", "asan", "fuzz")
+FOR_MACOS = sys.platform == "darwin" or VARIANT == "macos"
 DEBUG_ONLY = {"hooks"}
 ROOT = Path("ext/pynori_core")
 BUILD_DIR = "build/cython-debug" if DEBUG else "build/cython"
@@ -52,6 +58,7 @@ variant_compile_args, variant_link_args = VARIANTS[VARIANT]
 compile_args = [
     "-std=c11",
     "-fno-strict-aliasing",
+    "-ffp-contract=off",  # On arm64, clang would fuse multiplications with additions, and round differently.
     "-Wno-unused-function",
     "-Wno-misleading-indentation",  # it says nothing about generated code, and takes an eighth of the compiler's time
     "-pipe",
@@ -59,9 +66,20 @@ compile_args = [
     "-Wformat",
     "-Werror=format-security",  # as Debian builds: what fails there fails here
 ]
-link_args = ["-pthread", "-Wl,-z,relro,-z,now"]
-# No code names its functions: pynori.runtime.codecs looks them up.
-lz4_link_args = ["-Wl,--no-as-needed", "-llz4"] if os.environ.get("PYNORI_LINK_LZ4") == "1" else []
+# No code names the functions of liblz4, because they are looked up. So the linker must be told to keep it.
+if FOR_MACOS:
+    link_args = ["-pthread"]
+    keep_lz4_args = ["-Wl,-needed-llz4"]
+    strip_arg = "-Wl,-x"
+else:
+    link_args = ["-pthread", "-Wl,-z,relro,-z,now"]
+    keep_lz4_args = ["-Wl,--no-as-needed", "-llz4"]
+    strip_arg = "-s"
+lz4_link_args = keep_lz4_args if os.environ.get("PYNORI_LINK_LZ4") == "1" else []
+
+
+def processor_count() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def extension(name: str, source: str) -> Extension:
@@ -96,7 +114,7 @@ class BuildInParallel(build_ext):
 
     def finalize_options(self) -> None:
         super().finalize_options()
-        self.parallel = self.parallel or len(os.sched_getaffinity(0))
+        self.parallel = self.parallel or processor_count()
 
     def run(self) -> None:
         from Cython.Build import cythonize
@@ -123,7 +141,7 @@ class BuildInParallel(build_ext):
         for each in self.extensions:
             each.sources = made[each.name]
             if VARIANT == "release" and "bdist_wheel" in self.distribution.commands:
-                each.extra_link_args.append("-s")  # a build in place keeps its symbols, for profilers
+                each.extra_link_args.append(strip_arg)  # a build in place keeps its symbols, for profilers
         super().run()
 
 

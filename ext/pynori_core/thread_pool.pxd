@@ -4,27 +4,18 @@ The loop adds tasks and wakes the threads. A descriptor becomes readable once fo
 loop last took them. Threads are started when they are first needed. All functions belong to the thread of the loop.
 """
 
-from libc.stdint cimport uint64_t
-from posix.unistd cimport close
-
 from pynori_core.base cimport (
-    Mutex, Thread, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, thread_join, thread_start,
+    Mutex, Thread, Wake, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, thread_join, thread_start, wake_clear,
+    wake_close, wake_open, wake_up,
 )
 
-cdef extern from "<sys/eventfd.h>" nogil:
-    int eventfd(unsigned int count, int flags) noexcept
-    int eventfd_write(int descriptor, uint64_t count) noexcept
-    int eventfd_read(int descriptor, uint64_t* count) noexcept
-    enum:
-        EFD_NONBLOCK, EFD_CLOEXEC
-
-cdef extern from "<semaphore.h>" nogil:        # A post wakes one thread, and is no system call while none waits.
-    ctypedef struct sem_t:
+cdef extern from "pynori_system.h" nogil:      # A post wakes one thread, and is no system call while none waits.
+    ctypedef struct Semaphore "pyn_semaphore":
         pass
-    int sem_init(sem_t* semaphore, int is_shared, unsigned int count) noexcept
-    int sem_destroy(sem_t* semaphore) noexcept
-    int sem_post(sem_t* semaphore) noexcept
-    int sem_wait(sem_t* semaphore) noexcept
+    void semaphore_init "pyn_semaphore_init"(Semaphore* semaphore) noexcept
+    void semaphore_destroy "pyn_semaphore_destroy"(Semaphore* semaphore) noexcept
+    void semaphore_post "pyn_semaphore_post"(Semaphore* semaphore) noexcept
+    void semaphore_wait "pyn_semaphore_wait"(Semaphore* semaphore) noexcept
 
 cdef enum:
     POOL_THREADS_MAX = 64
@@ -48,8 +39,8 @@ cdef struct ThreadPool:
     int thread_count_max
     int pending_count                  # tasks that were added and have not been taken back
     int unposted_count                 # tasks that were added since the threads were last woken
-    int descriptor                     # an eventfd that wakes the event loop
-    sem_t posted                       # posted once for each task, and at the end once for each thread
+    Wake wake                          # wakes the event loop
+    Semaphore posted                   # posted once for each task, and at the end once for each thread
     Mutex lock                         # guards the rest
     PoolTask* first                    # the queue of waiting tasks
     PoolTask* last
@@ -61,9 +52,9 @@ cdef inline int pool_open(ThreadPool* pool, PoolFunction function, int thread_co
     pool.function = function
     pool.thread_count_max = min(thread_count_max, <int>POOL_THREADS_MAX)
     mutex_init(&pool.lock)
-    sem_init(&pool.posted, 0, 0)
-    pool.descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
-    if pool.descriptor < 0:
+    semaphore_init(&pool.posted)
+    pool.wake = wake_open()
+    if pool.wake.reader < 0:
         raise OSError("cannot create a descriptor to wake the event loop")
     return 0
 
@@ -97,16 +88,15 @@ cdef inline void pool_add(ThreadPool* pool, PoolTask* task) noexcept nogil:
 cdef inline void pool_wake(ThreadPool* pool) noexcept nogil:
     while pool.unposted_count > 0:
         pool.unposted_count -= 1
-        sem_post(&pool.posted)
+        semaphore_post(&pool.posted)
 
 
 cdef inline PoolTask* pool_take_done(ThreadPool* pool) noexcept nogil:
     """Return the list of finished tasks, the earliest first."""
-    cdef uint64_t count
     cdef PoolTask* earliest = NULL
     cdef PoolTask* task
     cdef PoolTask* earlier
-    eventfd_read(pool.descriptor, &count)
+    wake_clear(pool.wake)
     mutex_lock(&pool.lock)
     task = pool.done
     pool.done = NULL
@@ -137,9 +127,8 @@ cdef inline void pool_release(ThreadPool* pool) noexcept:
     if pool.function == NULL:          # It was never opened.
         return
     pool_stop(pool)
-    if pool.descriptor >= 0:
-        close(pool.descriptor)
-    sem_destroy(&pool.posted)
+    wake_close(pool.wake)
+    semaphore_destroy(&pool.posted)
     mutex_destroy(&pool.lock)
 
 
@@ -149,8 +138,7 @@ cdef inline void* pool_thread_main(void* argument) noexcept nogil:
     cdef PoolTask* task
     cdef bint is_first
     while True:
-        if sem_wait(&pool.posted) != 0:        # A signal has interrupted the wait.
-            continue
+        semaphore_wait(&pool.posted)
         mutex_lock(&pool.lock)
         task = pool.first
         pool.first = NULL if task == NULL else task.next
@@ -164,4 +152,4 @@ cdef inline void* pool_thread_main(void* argument) noexcept nogil:
         pool.done = task
         mutex_unlock(&pool.lock)
         if is_first:
-            eventfd_write(pool.descriptor, 1)
+            wake_up(pool.wake)

@@ -2,6 +2,7 @@
 
 include "bits.pxd"
 include "errors.pxd"
+include "system.pxd"
 include "threads.pxd"
 include "slices.pxd"
 include "forks.pxd"

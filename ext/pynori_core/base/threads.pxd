@@ -9,10 +9,7 @@ from libc.stdint cimport uint64_t
 
 cdef extern from *:
     """
-    #include <errno.h>
-    #include <pthread.h>
-    #include <signal.h>
-    #include <time.h>
+    #include "pynori_system.h"
 
     typedef struct { pthread_mutex_t mutex; } pyn_mutex;
     typedef struct { pthread_cond_t condition; } pyn_condition;
@@ -22,13 +19,7 @@ cdef extern from *:
     static inline void pyn_mutex_destroy(pyn_mutex *m) { pthread_mutex_destroy(&m->mutex); }
     static inline void pyn_mutex_lock(pyn_mutex *m) { pthread_mutex_lock(&m->mutex); }
     static inline void pyn_mutex_unlock(pyn_mutex *m) { pthread_mutex_unlock(&m->mutex); }
-    static inline void pyn_condition_init(pyn_condition *c) {
-        pthread_condattr_t attributes;
-        pthread_condattr_init(&attributes);
-        pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-        pthread_cond_init(&c->condition, &attributes);
-        pthread_condattr_destroy(&attributes);
-    }
+    static inline void pyn_condition_init(pyn_condition *c) { pyn_steady_condition_init(&c->condition); }
     static inline void pyn_condition_destroy(pyn_condition *c) { pthread_cond_destroy(&c->condition); }
     static inline void pyn_condition_broadcast(pyn_condition *c) { pthread_cond_broadcast(&c->condition); }
     static inline void pyn_condition_wait(pyn_condition *c, pyn_mutex *m) {
@@ -36,12 +27,7 @@ cdef extern from *:
     }
     /* 0 when the time is up */
     static inline int pyn_condition_wait_ms(pyn_condition *c, pyn_mutex *m, uint64_t timeout_ms) {
-        struct timespec limit;
-        clock_gettime(CLOCK_MONOTONIC, &limit);
-        limit.tv_sec += timeout_ms / 1000;
-        limit.tv_nsec += (timeout_ms % 1000) * 1000000;
-        if (limit.tv_nsec >= 1000000000) { limit.tv_sec += 1; limit.tv_nsec -= 1000000000; }
-        return pthread_cond_timedwait(&c->condition, &m->mutex, &limit) != ETIMEDOUT;
+        return pyn_steady_condition_wait(&c->condition, &m->mutex, timeout_ms) != ETIMEDOUT;
     }
     static inline uint64_t pyn_now_ms(void) {
         struct timespec now;
@@ -53,16 +39,7 @@ cdef extern from *:
         nanosleep(&pause, NULL);
     }
     static inline int pyn_thread_start(pyn_thread *t, void *(*body)(void *), void *argument) {
-        sigset_t all, before;
-        int result;
-        sigfillset(&all);
-        sigdelset(&all, SIGBUS);
-        sigdelset(&all, SIGSEGV);
-        sigdelset(&all, SIGABRT);
-        pthread_sigmask(SIG_SETMASK, &all, &before);
-        result = pthread_create(&t->thread, NULL, body, argument);
-        pthread_sigmask(SIG_SETMASK, &before, NULL);
-        return result;
+        return pyn_thread_create(&t->thread, body, argument);
     }
     static inline void pyn_thread_join(pyn_thread *t) { pthread_join(t->thread, NULL); }
     /* A small number of the calling thread, for spreading threads over shared arrays. */

@@ -13,8 +13,9 @@ from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.stdint cimport uint64_t
 
 from pynori_core.base cimport (
-    Condition, Mutex, Thread, condition_broadcast, condition_destroy, condition_init, condition_wait_ms, hash64,
-    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, slice_shorten, thread_join, thread_start,
+    Condition, Mutex, Thread, Wake, condition_broadcast, condition_destroy, condition_init, condition_wait_ms,
+    disk_waits, hash64, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, slice_shorten, thread_join, thread_start,
+    wake_clear, wake_close, wake_open, wake_up,
 )
 from pynori_core.documents cimport (
     INDEX_ID, DocumentStore, Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse,
@@ -24,35 +25,9 @@ from pynori_core.documents cimport (
 from pynori_core.storage cimport PAGE_SIZE, SLOT_CHUNKS_MAX, txn_prefetch
 from pynori_core.trees cimport IndexEntry, table_find
 
-cdef extern from *:
-    """
-    #include <sys/eventfd.h>
-    #include <sys/mman.h>
-    #include <sys/resource.h>
-    #include <unistd.h>
-    static long pyn_disk_waits(void) {
-        struct rusage usage;
-        return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_majflt + usage.ru_inblock : 0;
-    }
-    static long pyn_sleeps(void) {
-        struct rusage usage;
-        return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_nvcsw : 0;
-    }
-    static int pyn_is_resident(const void *address) {
-        unsigned char state = 0;
-        uintptr_t start = (uintptr_t)address & ~((uintptr_t)getpagesize() - 1);
-        return mincore((void *)start, 1, &state) == 0 && (state & 1);
-    }
-    """
-    long disk_waits "pyn_disk_waits"() noexcept nogil      # grows when this thread reads from the disk
+cdef extern from "pynori_system.h":
     long sleeps "pyn_sleeps"() noexcept nogil              # how often this thread has waited
     bint is_resident "pyn_is_resident"(const void* address) noexcept nogil
-    int eventfd(unsigned int count, int flags) noexcept nogil
-    int eventfd_write(int descriptor, uint64_t count) noexcept nogil
-    int eventfd_read(int descriptor, uint64_t* count) noexcept nogil
-    int close_descriptor "close"(int descriptor) noexcept nogil
-    enum:
-        EFD_NONBLOCK, EFD_CLOEXEC
 
 cdef enum:
     FETCH_THREADS_MAX = 64             # of one database: the queue depth that it may give the disk
@@ -91,7 +66,7 @@ cdef class Fetcher:
     """Prefetches for one store. It belongs to one event loop, which calls `finish` when `descriptor` is readable."""
 
     cdef DocumentStore store           # entered once for each fetch under way
-    cdef readonly int descriptor
+    cdef Wake wake_loop
     cdef public double waited_ms       # the sum of the fetches that have needed the disk
     cdef Mutex lock                    # guards the rest
     cdef Fetches waiting               # for a thread
@@ -109,15 +84,14 @@ cdef class Fetcher:
         for index in range(FETCH_THREADS_MAX):
             condition_init(&self.threads[index].woken)
             self.threads[index].owner = <void*>self
-        self.descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
-        if self.descriptor < 0:
+        self.wake_loop = wake_open()
+        if self.wake_loop.reader < 0:
             raise OSError("cannot create a descriptor to wake the event loop")
 
     def __dealloc__(self):
         cdef int index
         threads_end(self)
-        if self.descriptor >= 0:
-            close_descriptor(self.descriptor)
+        wake_close(self.wake_loop)
         for index in range(FETCH_THREADS_MAX):
             condition_destroy(&self.threads[index].woken)
         mutex_destroy(&self.lock)
@@ -187,16 +161,19 @@ cdef class Fetcher:
             pass
         mutex_unlock(&self.lock)
 
+    @property
+    def descriptor(self):
+        return self.wake_loop.reader
+
     def finish(self):
         """Resolve the futures of some fetches that have ended. Returns whether there were any."""
-        cdef uint64_t count
         cdef list futures = []
         cdef Fetch* fetch
         cdef Fetch* next
         mutex_lock(&self.lock)
         fetch = fetches_take(&self.done, FINISHED_MAX)
         if self.done.first == NULL:
-            eventfd_read(self.descriptor, &count)
+            wake_clear(self.wake_loop)
         self.waited_ms += self.waited_ns / 1e6
         self.waited_ns = 0
         mutex_unlock(&self.lock)
@@ -288,7 +265,7 @@ cdef bint thread_begin(FetchThread* thread) noexcept nogil:
 cdef void fetch_end(Fetcher fetcher, Fetch* fetch) noexcept nogil:
     """Queue a finished fetch for the event loop, and wake that. The caller holds the lock."""
     if fetcher.done.first == NULL:
-        eventfd_write(fetcher.descriptor, 1)
+        wake_up(fetcher.wake_loop)
     fetches_add(&fetcher.done, fetch)
 
 

@@ -14,7 +14,7 @@ from pynori_core.base cimport E_INVALID, E_TOO_LARGE, OK, error_set, load64, sto
 cdef extern from "pynori_lower.h":
     unsigned int lower_character "pyn_lower"(unsigned int c) noexcept nogil
 
-cdef extern from "<unistd.h>":
+cdef extern from "pynori_system.h":
     int getentropy(void* buffer, size_t size) noexcept nogil
 
 

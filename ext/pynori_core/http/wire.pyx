@@ -12,15 +12,7 @@ know, and the *freshness* lines of a response tell them when these are out of da
 
 from asyncio import CancelledError
 
-cdef extern from *:
-    """
-    #include <sys/resource.h>
-    static long pyn_disk_waits(void) {
-        struct rusage usage;
-        return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_majflt + usage.ru_inblock : 0;
-    }
-    """
-    long disk_waits "pyn_disk_waits"() noexcept nogil       # grows when this thread reads from the disk
+from pynori_core.base cimport disk_waits
 
 cdef enum:
     HELD_BYTES_MAX = 65536             # of a request whose rest is awaited; no such body has to claim memory

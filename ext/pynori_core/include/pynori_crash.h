@@ -6,15 +6,11 @@
 #include <signal.h>
 #include <stdint.h>
 #include <string.h>
-#include <sys/prctl.h>
-#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
-#ifdef __GLIBC__
-#include <execinfo.h>
-#endif
 
 #include "pynori_guard.h"
+#include "pynori_system.h"
 
 #define PYN_CRASH_SIGNALS 5
 #define PYN_CRASH_REPORT_BYTES_MAX 524288
@@ -151,12 +147,12 @@ static void pyn_crash_publish(void) {
 }
 
 static void pyn_crash_dump_native(void) {
-    char name[17] = {0};
-    prctl(PR_GET_NAME, name);
+    char name[PYN_THREAD_NAME_BYTES] = {0};
+    pyn_thread_get_name(name);
     pyn_guard_say("\nNative stack of the crashed thread, ");
     pyn_guard_say(name);
     pyn_guard_say(" (most recent call first):\n");
-#ifdef __GLIBC__
+#ifdef PYN_HAS_BACKTRACE
     static void *frames[PYN_CRASH_NATIVE_FRAMES_MAX];
     backtrace_symbols_fd(frames, backtrace(frames, PYN_CRASH_NATIVE_FRAMES_MAX), pyn_crash_to.report);
 #endif
@@ -190,7 +186,7 @@ static void pyn_crash_begin(int number) {
 
 /* Each stage may come here again: faulthandler raises the signal when it is done, and a broken stack faults. */
 static void pyn_crash_handle(int number) {
-    long self = syscall(SYS_gettid), reporter = 0;
+    long self = pyn_thread_id(), reporter = 0;
     if (__atomic_compare_exchange_n(&pyn_crash_thread, &reporter, self, 0, __ATOMIC_ACQ_REL, __ATOMIC_ACQUIRE)) {
         pyn_crash_begin(number);
     } else {
@@ -218,7 +214,7 @@ static void pyn_crash_install(struct sigaction replaced[PYN_CRASH_SIGNALS]) {
 /* Before faulthandler is enabled, which then restores this handler while it writes. So no other thread that faults
    meanwhile ends the process. */
 static void pyn_crash_prepare(const pyn_crash_targets *targets) {
-#ifdef __GLIBC__
+#ifdef PYN_HAS_BACKTRACE
     void *frame;
     backtrace(&frame, 1); /* its first call loads a library */
 #endif

@@ -13,23 +13,21 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
-#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
 #include <unistd.h>
-#include <sys/random.h>
-#include <sys/vfs.h>
 
-#define PYN_DIRECT_FLAGS (O_DIRECT | O_DSYNC)
-#define PYN_MAP_FLAGS (MAP_SHARED | MAP_NORESERVE)
+#include "pynori_system.h"
+
+#define PYN_MAP_FLAGS (MAP_SHARED | PYN_MAP_SPARSE)
 
 /* A sync is asked for until it is not interrupted. Any other failure is final: it is never retried. */
 static inline int pyn_sync(int descriptor, int full) {
     int result;
     do {
-        result = full ? fsync(descriptor) : fdatasync(descriptor);
-    } while (result != 0 && errno == EINTR);
-    return result == 0 ? 0 : errno;
+        result = pyn_sync_once(descriptor, full);
+    } while (result == EINTR);
+    return result;
 }
 
 static inline int pyn_read(int descriptor, void *buffer, size_t size, uint64_t offset) {
@@ -44,14 +42,6 @@ static inline int pyn_read(int descriptor, void *buffer, size_t size, uint64_t o
         size -= (size_t)got;
     }
     return 0;
-}
-
-/* Every failure is EAGAIN: the plain read that follows names the cause. Not every C library has preadv2. */
-static inline int pyn_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset) {
-    const long no_wait = 8; /* RWF_NOWAIT */
-    struct iovec vector = {buffer, size};
-    long got = syscall(SYS_preadv2, (long)descriptor, &vector, 1L, (long)offset, (long)(offset >> 32), no_wait);
-    return got == (long)size ? 0 : EAGAIN;
 }
 
 static inline int pyn_write(int descriptor, struct iovec *vectors, int count, uint64_t offset) {
@@ -94,71 +84,36 @@ static inline int pyn_allocate(int descriptor, uint64_t size) {
     if ((uint64_t)status.st_size >= size) return 0;
     int result = EOPNOTSUPP;
     do {
-        result = fallocate(descriptor, 0, 0, (off_t)size) == 0 ? 0 : errno;
+        result = pyn_reserve(descriptor, (uint64_t)status.st_size, size);
     } while (result == EINTR);
     if (result == EOPNOTSUPP || result == ENOSYS)
         result = pyn_write_zeros(descriptor, (uint64_t)status.st_size, size);
     return result != 0 && ftruncate(descriptor, status.st_size) != 0 ? EIO : result;
 }
 
-/* A file in the directory that no name leads to, or one that loses its name at once. */
-static inline int pyn_nameless_file(int directory) {
-#ifdef O_TMPFILE
-    int made = openat(directory, ".", O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
-    if (made >= 0 || (errno != EOPNOTSUPP && errno != EISDIR && errno != ENOENT)) return made;
-#endif
-    unlinkat(directory, "spill", 0);
-    int descriptor = openat(directory, "spill", O_CREAT | O_EXCL | O_RDWR | O_CLOEXEC, 0600);
-    if (descriptor >= 0) unlinkat(directory, "spill", 0);
-    return descriptor;
-}
-
-static inline int pyn_memory_file(void) {
-    return memfd_create("pynori", MFD_CLOEXEC);
-}
-
-/* The second of two locks on a lock file: an open-file-description lock also conflicts inside one process. */
+/* Locks a lock file against other processes, and against other opens in this one. */
 static inline int pyn_lock(int descriptor) {
     if (flock(descriptor, LOCK_EX | LOCK_NB) != 0) return errno == EWOULDBLOCK ? EAGAIN : errno;
-#ifdef F_OFD_SETLK
-    struct flock lock;
-    memset(&lock, 0, sizeof lock);
-    lock.l_type = F_WRLCK;
-    lock.l_whence = SEEK_SET;
-    if (fcntl(descriptor, F_OFD_SETLK, &lock) != 0)
-        return errno == EACCES || errno == EAGAIN ? EAGAIN : errno == EINVAL ? 0 : errno;
-#endif
-    return 0;
+    return pyn_set_record_lock(descriptor, F_WRLCK);
 }
 
 /* Frees the lock although a process that was forked off in between may still have the descriptor. */
 static inline void pyn_unlock(int descriptor) {
-#ifdef F_OFD_SETLK
-    struct flock lock;
-    memset(&lock, 0, sizeof lock);
-    lock.l_type = F_UNLCK;
-    lock.l_whence = SEEK_SET;
-    fcntl(descriptor, F_OFD_SETLK, &lock);
-#endif
+    pyn_set_record_lock(descriptor, F_UNLCK);
     flock(descriptor, LOCK_UN);
 }
 
 /* "pid boot" of this process, for the message that the next opener gets. */
 static inline void pyn_identity(char *text, size_t size) {
-    char boot[64] = "";
-    FILE *file = fopen("/proc/sys/kernel/random/boot_id", "re");
-    if (file != NULL) {
-        if (fgets(boot, sizeof boot, file) == NULL) boot[0] = 0;
-        boot[strcspn(boot, "\n")] = 0;
-        fclose(file);
-    }
+    char boot[64];
+    pyn_boot_id(boot, sizeof boot);
     snprintf(text, size, "process %ld of boot %s\n", (long)getpid(), boot[0] ? boot : "unknown");
 }
 
 static inline int pyn_random(void *buffer, size_t size) {
     uint8_t *position = buffer;
     while (size > 0) {
-        ssize_t got = getrandom(position, size, 0);
+        ssize_t got = pyn_read_random(position, size);
         if (got < 0 && errno == EINTR) continue;
         if (got < 0) return errno;
         position += got;
@@ -171,26 +126,6 @@ static inline uint64_t pyn_unix_ms(void) {
     struct timeval now;
     gettimeofday(&now, NULL);
     return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_usec / 1000;
-}
-
-/* Name of a file system type that does not keep the promises the engine builds on, NULL when it does. */
-static inline const char *pyn_unsafe_filesystem(int descriptor, int *lasting) {
-    struct statfs status;
-    *lasting = 1;
-    if (fstatfs(descriptor, &status) != 0) return "unknown";
-    switch ((uint32_t)status.f_type) {
-    case 0x6969: return "nfs";
-    case 0xFF534D42: case 0xFE534D42: return "cifs";
-    case 0x517B: return "smb";
-    case 0x01021997: return "9p";
-    case 0x65735546: return "fuse";
-    case 0x01021994: case 0x858458F6: *lasting = 0; return NULL;     /* tmpfs, ramfs */
-    default: return NULL;
-    }
-}
-
-static inline void pyn_prefetch(int descriptor, uint64_t offset, uint64_t size) {
-    (void)posix_fadvise(descriptor, (off_t)offset, (off_t)size, POSIX_FADV_WILLNEED);
 }
 
 #endif

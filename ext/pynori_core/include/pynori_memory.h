@@ -8,20 +8,13 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#define PYN_HUGE_PAGE_BYTES (2 << 20)
+#include "pynori_system.h"
 
 /* Zeroed bytes, or NULL. populate: get the pages now, in one call, where the system can do that. */
 static inline void *pyn_memory_take(size_t size, int populate) {
     void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (memory == MAP_FAILED) return NULL;
-#ifdef MADV_HUGEPAGE
-    if (size >= PYN_HUGE_PAGE_BYTES) (void)madvise(memory, size, MADV_HUGEPAGE);
-#endif
-#ifdef MADV_POPULATE_WRITE
-    if (populate) (void)madvise(memory, size, MADV_POPULATE_WRITE);
-#else
-    (void)populate;
-#endif
+    pyn_memory_prepare(memory, size, populate);
     return memory;
 }
 

@@ -10,6 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "pynori_system.h"
+
 /* Mantissas of decimals have at most 18 digits. */
 #define PYN_DECIMAL_END 1000000000000000000LL
 

@@ -1,4 +1,4 @@
-/* What storage/window.pyx needs of the system: memory that stays in this process, and the handler of SIGSEGV. */
+/* What storage/window.pyx needs of the system: memory that stays in this process, and the handler of its faults. */
 #ifndef PYNORI_WINDOW_H
 #define PYNORI_WINDOW_H
 
@@ -10,30 +10,14 @@
 #include <string.h>
 #include <sys/mman.h>
 
-/* Neither a core dump nor a child gets these bytes. */
-static inline void pyn_memory_conceal(void *memory, size_t size) {
-    (void)madvise(memory, size, MADV_DONTDUMP);
-    (void)madvise(memory, size, MADV_DONTFORK);
-}
-
-static inline void pyn_punch_hole(int descriptor, uint64_t offset, uint64_t size) {
-    (void)fallocate(descriptor, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, (off_t)offset, (off_t)size);
-}
+#include "pynori_guard.h"
+#include "pynori_system.h"
 
 /* Puts zeros in the place of a whole mapping, in one step. That takes no further mapping, and no memory until a write. */
 static inline int pyn_memory_blank(void *memory, size_t size, int access) {
-    if (mmap(memory, size, access, MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0) == MAP_FAILED) return 0;
+    if (mmap(memory, size, access, MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | PYN_MAP_SPARSE, -1, 0) == MAP_FAILED) return 0;
     pyn_memory_conceal(memory, size);
     return 1;
-}
-
-/* How many stretches of equal protection the system allows a process. */
-static inline uint64_t pyn_mappings_max(void) {
-    unsigned long count = 0;
-    FILE *file = fopen("/proc/sys/vm/max_map_count", "re");
-    if (file == NULL || fscanf(file, "%lu", &count) != 1) count = 65530;
-    if (file != NULL) fclose(file);
-    return count;
 }
 
 static int (*pyn_fault_mend)(void *address);
@@ -41,7 +25,7 @@ static struct sigaction pyn_fault_previous;
 
 static void pyn_fault_handle(int number, siginfo_t *info, void *context) {
     int saved = errno;
-    int mended = info->si_code == SEGV_ACCERR && pyn_fault_mend(info->si_addr);
+    int mended = pyn_may_be_protection_fault(info) && pyn_fault_mend(info->si_addr);
     errno = saved;
     if (mended) return;
     /* A handler that came between two of our installations raises the signal again, and must not get it back. */
@@ -60,7 +44,9 @@ static void pyn_fault_handle(int number, siginfo_t *info, void *context) {
 /* Makes ours the first handler, also when another one has taken its place. `mend` answers 0 for foreign addresses. */
 static void pyn_fault_claim(int (*mend)(void *address)) {
     struct sigaction action;
-    sigaction(SIGSEGV, NULL, &action);
+    /* Where both handle one signal, the guard is installed first. Otherwise each could pass a fault on to the other. */
+    if (PYN_PROTECTION_SIGNAL == SIGBUS) pthread_once(&pyn_guard_once, pyn_guard_install);
+    sigaction(PYN_PROTECTION_SIGNAL, NULL, &action);
     if (action.sa_sigaction == pyn_fault_handle) return;
     pyn_fault_previous = action;
     pyn_fault_mend = mend;
@@ -69,7 +55,7 @@ static void pyn_fault_claim(int (*mend)(void *address)) {
     action.sa_flags = SA_SIGINFO | SA_ONSTACK;
     sigfillset(&action.sa_mask);
     sigdelset(&action.sa_mask, SIGBUS);
-    sigaction(SIGSEGV, &action, NULL);
+    sigaction(PYN_PROTECTION_SIGNAL, &action, NULL);
 }
 
 #endif

@@ -1,21 +1,20 @@
 """Lets an event loop wait for a sync of the stores without blocking.
 
-`Syncs.start` names the position that must become durable. The thread that syncs calls `sync_ended`, which signals an
-eventfd without taking the GIL. The event loop watches that descriptor, and `take_failure` tells it whether the sync
+`Syncs.start` names the position that must become durable. The thread that syncs calls `sync_ended`, which signals a
+descriptor without taking the GIL. The event loop watches that descriptor, and `take_failure` tells it whether the sync
 has failed.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memset
 
-from pynori_core.base cimport ErrorDetail, atomic_load32, atomic_load64, atomic_store32, atomic_store64, error_exception
+from pynori_core.base cimport (
+    ErrorDetail, Wake, atomic_load32, atomic_load64, atomic_store32, atomic_store64, error_exception, wake_up,
+)
 from pynori_core.lsm cimport Lsm, Stores, lsm_listen, lsm_pressure, lsm_sync_start
 
-cdef extern from "<sys/eventfd.h>":
-    int eventfd_write(int descriptor, uint64_t value) noexcept nogil
-
 cdef struct SyncState:
-    int descriptor
+    Wake wake                   # Its reader stays with the caller.
     uint64_t wanted             # the position for which the event loop waits; 0: none
     uint32_t has_failure
     ErrorDetail failure
@@ -30,13 +29,13 @@ cdef void sync_ended(void* context, uint64_t position, const ErrorDetail* outcom
         state.failure = outcome[0]
         atomic_store32(&state.has_failure, 1)
     atomic_store64(&state.wanted, 0)
-    eventfd_write(state.descriptor, 1)
+    wake_up(state.wake)
 
 
 @cython.final
 @cython.auto_pickle(False)
 cdef class Syncs:
-    """Signals an eventfd after each sync. Must be closed before the stores."""
+    """Writes to the descriptor of a wake-up after each sync. Must be closed before the stores."""
 
     cdef Stores stores
     cdef Lsm* lsm
@@ -44,7 +43,7 @@ cdef class Syncs:
 
     def __cinit__(self, Stores stores not None, int descriptor):
         memset(&self.state, 0, sizeof(self.state))
-        self.state.descriptor = descriptor
+        self.state.wake = Wake(-1, descriptor)
         self.lsm = stores.enter()
         self.stores = stores
         lsm_listen(self.lsm, sync_ended, &self.state)

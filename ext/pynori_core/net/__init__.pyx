@@ -1,6 +1,6 @@
 """The transport of accepted connections: sockets, TLS and compression, on the event loop or on threads.
 
-It deals in bytes, and knows nothing of HTTP. A *poller* is an epoll set with the code that reads and writes its
+It deals in bytes, and knows nothing of HTTP. A *poller* is a socket set with the code that reads and writes its
 connections. The event loop runs one itself, and threads run others when the load is high. The loop submits
 *operations* to a poller, and gets them back when they are complete. A *link* is the poller's state of one
 connection, and a `Socket` is the loop's. The files up to poller.pyx touch no Python object while they run; the later

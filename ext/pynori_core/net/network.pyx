@@ -43,7 +43,7 @@ cdef class Network(Pollers):
         codecs_set(&self.codecs, zstd, gzip)
         self.codings = frozenset(name for name, functions in ((b"zstd", zstd), (b"gzip", gzip)) if functions)
         self.open(loop, handshake_steps_max)
-        loop.add_reader(self.pollers[LOOP_POLLER].epoll, self.step)
+        loop.add_reader(self.pollers[LOOP_POLLER].sockets.descriptor, self.step)
 
     def __del__(self):
         """Release a network that was never closed. Its loop is gone by now, so no protocol can be told."""
@@ -71,8 +71,7 @@ cdef class Network(Pollers):
                 return
             socket = Socket.__new__(Socket)
             socket.peer_size = sizeof(socket.peer)
-            descriptor = accept4(listening_descriptor, <sockaddr*>&socket.peer, &socket.peer_size,
-                                 SOCK_NONBLOCK | SOCK_CLOEXEC)
+            descriptor = accept_socket(listening_descriptor, <sockaddr*>&socket.peer, &socket.peer_size)
             if descriptor >= 0:
                 self.begin_connection(socket, descriptor, create_protocol)
             elif errno == EAGAIN:
@@ -105,7 +104,7 @@ cdef class Network(Pollers):
         """Abort all connections and end the threads. The protocols are told in the next iteration of the loop."""
         if self.is_closed():
             return
-        self.loop.remove_reader(self.pollers[LOOP_POLLER].epoll)
+        self.loop.remove_reader(self.pollers[LOOP_POLLER].sockets.descriptor)
         for socket in self.release():
             self.loop.call_soon(socket_report_loss, socket)
 

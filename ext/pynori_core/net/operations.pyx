@@ -50,7 +50,7 @@ cdef struct Link:
     int error                          # the errno that has ended the connection; 0: none
     Link* next_ready
     bint is_listed                     # It is in one of its poller's lists of links with work.
-    bint is_readable                   # These two hold from an event of epoll until a call would block.
+    bint is_readable                   # These two hold from an event until a call would block.
     bint is_writable
     bint hides_input                   # A short read does not prove that no more is there, as before the peer's end.
     bint discards_input                # An END was submitted.

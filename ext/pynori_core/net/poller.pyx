@@ -1,20 +1,18 @@
-"""An epoll set that carries out the operations of its links. The event loop runs one itself, and threads run others.
+"""A socket set that carries out the operations of its links. The event loop runs one itself, and threads run others.
 
 All pollers repeat the same *step*: `poller_poll` collects events, `poller_take` gives new operations to their links
 (connections), and `poller_serve` lets each ready link send and receive. A thread's poller exchanges operations with
-the loop in batches, through a *mailbox* under one mutex. Sockets are edge-triggered, so epoll is told about a link
-only when it is attached and detached.
+the loop in batches, through a *mailbox* under one mutex. The set reports a socket once, and its link remembers that
+until a call would block.
 
 No link can starve the others: in one pass it gets one read and one turn of sending, and then waits for the next step.
 """
 
-from libc.errno cimport errno
 from libc.stdint cimport uint32_t
 from libc.stdlib cimport free
 from posix.time cimport CLOCK_MONOTONIC
-from posix.unistd cimport close
 
-from pynori_core.base cimport Mutex, Thread, mutex_destroy, mutex_init, mutex_lock, mutex_unlock
+from pynori_core.base cimport Mutex, Thread, Wake, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, wake_up
 
 cdef enum:
     EVENTS_MAX = 256                   # of one step
@@ -36,9 +34,8 @@ cdef struct Mailbox:                   # between the loop and a thread
     bint is_stopping
 
 cdef struct Poller:
-    int epoll
-    int wake_descriptor                # an eventfd in the epoll set; each write is an edge, so it is never read
-    int loop_wake_descriptor           # that of the loop's poller; -1 in that poller itself
+    SocketSet sockets
+    const Wake* loop_wake              # that of the loop's poller; NULL in that poller itself
     int handshake_steps_max            # of one step
     LinkList ready                     # links to serve in this pass
     LinkList waiting                   # links that have work for the next step
@@ -49,30 +46,17 @@ cdef struct Poller:
 
 
 cdef int poller_open(Poller* poller, const Codecs* codecs, int handshake_steps_max,
-                     int loop_wake_descriptor) noexcept nogil:
+                     const Wake* loop_wake) noexcept nogil:
     """Set up a poller whose memory is from calloc. Return 0 or an errno; it has to be released in either case."""
-    cdef epoll_event event
-    poller.loop_wake_descriptor = loop_wake_descriptor
+    poller.loop_wake = loop_wake
     poller.handshake_steps_max = handshake_steps_max
     poller.workspace.compressor.codecs = codecs
     mutex_init(&poller.mailbox.lock)
-    poller.wake_descriptor = -1
-    poller.epoll = epoll_create1(EPOLL_CLOEXEC)
-    if poller.epoll < 0:
-        return errno
-    poller.wake_descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
-    if poller.wake_descriptor < 0:
-        return errno
-    event.events = EPOLLIN | EPOLLET
-    event.data.ptr = NULL
-    return errno if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, poller.wake_descriptor, &event) != 0 else 0
+    return socket_set_open(&poller.sockets)
 
 
 cdef void poller_release(Poller* poller) noexcept nogil:
-    if poller.epoll >= 0:
-        close(poller.epoll)
-    if poller.wake_descriptor >= 0:
-        close(poller.wake_descriptor)
+    socket_set_close(&poller.sockets)
     compressor_release(&poller.workspace.compressor)
     mutex_destroy(&poller.mailbox.lock)
     free(poller)
@@ -95,11 +79,9 @@ cdef inline void list_add(LinkList* links, Link* link) noexcept nogil:
 
 
 cdef void poller_watch(Poller* poller, Link* link) noexcept nogil:
-    cdef epoll_event event
-    event.events = EPOLLIN | EPOLLOUT | EPOLLPRI | EPOLLRDHUP | EPOLLET
-    event.data.ptr = link
-    if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, link.descriptor, &event) != 0:
-        link.error = errno
+    cdef int error = socket_set_add(&poller.sockets, link.descriptor, link)
+    if error != 0:
+        link.error = error
 
 
 cdef void poller_take(Poller* poller, OperationQueue* submitted) noexcept nogil:
@@ -124,23 +106,23 @@ cdef void poller_take(Poller* poller, OperationQueue* submitted) noexcept nogil:
 
 cdef void poller_poll(Poller* poller, int timeout_ms) noexcept nogil:
     """Make the links ready that have events, behind those that have waited for this step."""
-    cdef epoll_event events[EVENTS_MAX]
-    cdef int count = epoll_wait(poller.epoll, events, EVENTS_MAX, timeout_ms)
+    cdef SocketEvent events[EVENTS_MAX]
+    cdef int count = socket_set_wait(&poller.sockets, events, EVENTS_MAX, timeout_ms)
     cdef int index
     cdef uint32_t kinds
     cdef Link* link
     poller.ready = poller.waiting
     poller.waiting.first = NULL
     for index in range(count):
-        link = <Link*>events[index].data.ptr
+        link = <Link*>events[index].owner
         if link == NULL:
             continue
-        kinds = events[index].events
-        if kinds & (EPOLLPRI | EPOLLRDHUP | EPOLLHUP | EPOLLERR):      # A read also stops short at an urgent byte.
+        kinds = events[index].kinds
+        if kinds & (PYN_EVENT_HIDES_INPUT | PYN_EVENT_BROKEN):
             link.hides_input = True
-        if kinds & ~EPOLLOUT:
+        if kinds & ~PYN_EVENT_WRITABLE:
             link.is_readable = True
-        if kinds & (EPOLLOUT | EPOLLHUP | EPOLLERR):
+        if kinds & (PYN_EVENT_WRITABLE | PYN_EVENT_BROKEN):
             link.is_writable = True
         list_add(&poller.ready, link)
 
@@ -148,7 +130,7 @@ cdef void poller_poll(Poller* poller, int timeout_ms) noexcept nogil:
 cdef void poller_serve(Poller* poller, int handshake_steps) noexcept nogil:
     """Serve each ready link once, with at most so many steps of handshakes."""
     cdef Workspace* workspace = &poller.workspace
-    cdef bint is_thread = poller.loop_wake_descriptor >= 0
+    cdef bint is_thread = poller.loop_wake != NULL
     cdef double posted_us = clock_us(CLOCK_MONOTONIC) if is_thread else 0
     cdef Link* link
     while poller.ready.first != NULL:
@@ -190,10 +172,12 @@ cdef void poller_end_turn(Poller* poller, Link* link) noexcept nogil:
             operation.is_awaited = True
             complete(completed, operation)
     if link.detach != NULL:
-        epoll_ctl(poller.epoll, EPOLL_CTL_DEL, link.descriptor, NULL)
+        socket_set_remove(&poller.sockets, link.descriptor)
         complete(completed, link.detach)
         link.detach = NULL
-    elif link_can_send(link) or link_can_receive(link):
+        return
+    socket_set_expect(&poller.sockets, link.descriptor, not link.is_readable, not link.is_writable)
+    if link_can_send(link) or link_can_receive(link):
         list_add(&poller.waiting, link)
 
 
@@ -214,7 +198,7 @@ cdef void poller_post(Poller* poller) noexcept nogil:
     mailbox.has_woken_loop |= wakes_loop
     mutex_unlock(&mailbox.lock)
     if wakes_loop:
-        eventfd_write(poller.loop_wake_descriptor, 1)
+        wake_up(poller.loop_wake[0])
 
 
 cdef void* poller_run(void* argument) noexcept nogil:
@@ -224,7 +208,7 @@ cdef void* poller_run(void* argument) noexcept nogil:
     cdef OperationQueue submitted = OperationQueue(NULL, NULL)
     cdef bint is_stopping = False
     cdef bint may_sleep = False
-    prctl(PR_SET_NAME, <const char*>"pynori-net")
+    thread_set_name("pynori-net")
     while not is_stopping:
         poller_poll(poller, -1 if may_sleep else 0)
         mutex_lock(&mailbox.lock)
@@ -254,7 +238,7 @@ cdef void mailbox_submit(Poller* poller, OperationQueue* operations, bint is_sto
     mailbox.is_sleeping = False
     mutex_unlock(&mailbox.lock)
     if was_sleeping:
-        eventfd_write(poller.wake_descriptor, 1)
+        wake_up(poller.sockets.wake)
 
 
 cdef void mailbox_collect(Poller* poller, Completions* target) noexcept nogil:

@@ -11,9 +11,8 @@ import os
 
 from libc.stdlib cimport calloc
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID
-from posix.types cimport clockid_t
 
-from pynori_core.base cimport thread_join, thread_start
+from pynori_core.base cimport Wake, thread_join, thread_start, wake_up
 
 cdef enum:
     THREADS_MAX = 64
@@ -53,15 +52,15 @@ cdef class Pollers:
         self.load = Load()
         self.sockets = set()
         self.due = []
-        self.pollers[LOOP_POLLER] = self.create_poller(handshake_steps_max, -1)
+        self.pollers[LOOP_POLLER] = self.create_poller(handshake_steps_max, NULL)
         return 0
 
-    cdef Poller* create_poller(self, int handshake_steps_max, int loop_wake_descriptor) except NULL:
+    cdef Poller* create_poller(self, int handshake_steps_max, const Wake* loop_wake) except NULL:
         cdef Poller* poller = <Poller*>calloc(1, sizeof(Poller))
         cdef int error
         if poller == NULL:
             raise MemoryError()
-        error = poller_open(poller, &self.codecs, handshake_steps_max, loop_wake_descriptor)
+        error = poller_open(poller, &self.codecs, handshake_steps_max, loop_wake)
         if error != 0:
             poller_release(poller)
             raise OSError(error, os.strerror(error))
@@ -73,7 +72,7 @@ cdef class Pollers:
         cdef Poller* poller
         while self.thread_count < self.thread_count_max and clock_us(CLOCK_MONOTONIC) >= self.next_start_us:
             try:
-                poller = self.create_poller(own.handshake_steps_max, own.wake_descriptor)
+                poller = self.create_poller(own.handshake_steps_max, &own.sockets.wake)
             except (OSError, MemoryError):
                 poller = NULL
             if poller != NULL and thread_start(&poller.thread, poller_run, poller) == 0:
@@ -108,21 +107,19 @@ cdef class Pollers:
     cdef void measure_load(self) noexcept:
         cdef double now_us = clock_us(CLOCK_MONOTONIC)
         cdef double cpu_us
-        cdef clockid_t clock
         cdef int index
         if self.thread_count_max == 0 or now_us - self.load.window_us < WINDOW_US:
             return
         cpu_us = clock_us(CLOCK_THREAD_CPUTIME_ID)
         for index in range(1, self.thread_count + 1):
-            if thread_clock(&self.pollers[index].thread, &clock) == 0:
-                cpu_us += clock_us(clock)
+            cpu_us += thread_cpu_us(&self.pollers[index].thread)
         self.load.end_window(now_us, cpu_us)
 
     cdef void request_step(self) noexcept:
         """Have the loop take a step when it next looks at its descriptors."""
         if not (self.is_step_requested or self.is_stepping):
             self.is_step_requested = True
-            eventfd_write(self.pollers[LOOP_POLLER].wake_descriptor, 1)
+            wake_up(self.pollers[LOOP_POLLER].sockets.wake)
 
     cdef void run_own_drafts(self) noexcept:
         """Carry out what has been drafted for the loop's poller, as far as that can be done at once."""

@@ -220,7 +220,7 @@ cdef class Socket:
         if name not in ("socket", "sockname") or self.place == PLACE_CLOSED:
             return default
         if self.borrowed is None:
-            kind = socket_module.SOCK_STREAM | socket_module.SOCK_NONBLOCK
+            kind = socket_module.SOCK_STREAM | PYN_SOCKET_NONBLOCKING
             self.borrowed = BorrowedSocket(self.peer.ss_family, kind, 0, self.link.descriptor)
         return TransportSocket(self.borrowed) if name == "socket" else self.borrowed.getsockname()
 

@@ -1,12 +1,12 @@
-"""What this module needs of the C library and of Linux."""
+"""What this module needs of the C library and of the operating system."""
 
 from cpython.bytes cimport PyBytes_AS_STRING
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t
 from posix.time cimport clock_gettime, timespec
 from posix.types cimport clockid_t
 from posix.uio cimport iovec
 
-from pynori_core.base cimport Thread
+from pynori_core.base cimport Thread, Wake
 
 cdef extern from "<sys/socket.h>" nogil:
     ctypedef unsigned int socklen_t
@@ -17,13 +17,12 @@ cdef extern from "<sys/socket.h>" nogil:
     struct msghdr:
         iovec* msg_iov
         size_t msg_iovlen
-    int accept4(int descriptor, sockaddr* address, socklen_t* size, int flags) noexcept
     ssize_t recv(int descriptor, void* buffer, size_t size, int flags) noexcept
     ssize_t send(int descriptor, const void* data, size_t size, int flags) noexcept
     ssize_t sendmsg(int descriptor, const msghdr* message, int flags) noexcept
     int shutdown(int descriptor, int direction) noexcept
     enum:
-        MSG_NOSIGNAL, SHUT_WR, SOCK_CLOEXEC, SOCK_NONBLOCK
+        MSG_NOSIGNAL, SHUT_WR
 
 cdef extern from "<netdb.h>" nogil:
     int getnameinfo(const sockaddr* address, socklen_t size, char* host, socklen_t host_size, char* port,
@@ -31,35 +30,30 @@ cdef extern from "<netdb.h>" nogil:
     enum:
         NI_MAXHOST, NI_MAXSERV, NI_NUMERICHOST, NI_NUMERICSERV
 
-cdef extern from "<sys/epoll.h>" nogil:
-    ctypedef union epoll_data_t:
-        void* ptr
-    struct epoll_event:
-        uint32_t events
-        epoll_data_t data
-    int epoll_create1(int flags) noexcept
-    int epoll_ctl(int epoll, int change, int descriptor, epoll_event* event) noexcept
-    int epoll_wait(int epoll, epoll_event* events, int count_max, int timeout_ms) noexcept
-    enum:
-        EPOLL_CLOEXEC, EPOLL_CTL_ADD, EPOLL_CTL_DEL
-    const uint32_t EPOLLIN, EPOLLOUT, EPOLLPRI, EPOLLRDHUP, EPOLLHUP, EPOLLERR, EPOLLET
-
-cdef extern from "<sys/eventfd.h>" nogil:
-    int eventfd(unsigned int count, int flags) noexcept
-    int eventfd_write(int descriptor, uint64_t count) noexcept
-    enum:
-        EFD_CLOEXEC, EFD_NONBLOCK
-
-cdef extern from "<sys/prctl.h>" nogil:
-    int prctl(int option, ...) noexcept
-    enum:
-        PR_SET_NAME
+cdef extern from "pynori_system.h" nogil:
+    ctypedef struct SocketSet "pyn_socket_set":
+        int descriptor                 # readable while there are events, and after a wake-up
+        Wake wake                      # ends a wait; any thread may use it
+    ctypedef struct SocketEvent "pyn_socket_event":
+        uint32_t kinds "events"
+        void* owner "data.ptr"         # NULL for a wake-up
+    const uint32_t PYN_EVENT_WRITABLE, PYN_EVENT_BROKEN, PYN_EVENT_HIDES_INPUT
+    const int PYN_SOCKET_NONBLOCKING
+    int socket_set_open "pyn_socket_set_open"(SocketSet* sockets) noexcept
+    void socket_set_close "pyn_socket_set_close"(SocketSet* sockets) noexcept
+    int socket_set_add "pyn_socket_set_add"(SocketSet* sockets, int descriptor, void* owner) noexcept
+    void socket_set_remove "pyn_socket_set_remove"(SocketSet* sockets, int descriptor) noexcept
+    void socket_set_expect "pyn_socket_set_expect"(SocketSet* sockets, int descriptor, bint input, bint room) noexcept
+    int socket_set_wait "pyn_socket_set_wait"(SocketSet* sockets, SocketEvent* events, int count_max,
+                                              int timeout_ms) noexcept
+    int accept_socket "pyn_accept"(int listening_descriptor, sockaddr* peer, socklen_t* peer_size) noexcept
+    void thread_set_name "pyn_thread_set_name"(const char* name) noexcept
 
 cdef extern from * nogil:
     """
-    #define pyn_thread_clock(started, clock) pthread_getcpuclockid((started)->thread, clock)
+    #define pyn_started_cpu_us(started) pyn_thread_cpu_us((started)->thread)
     """
-    int thread_clock "pyn_thread_clock"(Thread* thread, clockid_t* clock) noexcept
+    double thread_cpu_us "pyn_started_cpu_us"(Thread* thread) noexcept
 
 cdef struct Span:
     const char* data

@@ -33,7 +33,7 @@ cdef class Workers:
 
     @property
     def descriptor(self):
-        return self.pool.descriptor
+        return self.pool.wake.reader
 
     @property
     def pending(self):

@@ -35,7 +35,7 @@ def report_crashes(bytes crash_path not None, bytes log_path not None, bytes jso
     global crash_strings
     if crash_strings is not None:
         raise RuntimeError("crashes are already reported")
-    cdef int report = memory_file()
+    cdef int report = memory_file(is_secret=False)
     if report < 0:
         raise OSError(errno, "cannot create a file in memory")
     crash_strings = (crash_path, log_path, json_fields)

@@ -33,7 +33,7 @@ cdef extern from "pynori_disk.h" nogil:
     int read_descriptor_cached "pyn_read_cached"(int descriptor, void* buffer, size_t size, uint64_t offset) noexcept
     int write_descriptor "pyn_write"(int descriptor, iovec* vectors, int count, uint64_t offset) noexcept
     int allocate_descriptor "pyn_allocate"(int descriptor, uint64_t size) noexcept
-    int memory_file "pyn_memory_file"() noexcept
+    int memory_file "pyn_memory_file"(bint is_secret) noexcept
     int nameless_file "pyn_nameless_file"(int directory) noexcept
     int lock_descriptor "pyn_lock"(int descriptor) noexcept
     void unlock_descriptor "pyn_unlock"(int descriptor) noexcept
@@ -45,9 +45,8 @@ cdef extern from "pynori_disk.h" nogil:
 
     int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD, AT_REMOVEDIR
     int O_NOFOLLOW
-    int POSIX_FADV_RANDOM, LOCK_SH, LOCK_EX, LOCK_NB
+    int LOCK_SH, LOCK_EX, LOCK_NB
     int flock(int descriptor, int operation) noexcept
-    int posix_fadvise(int descriptor, long long offset, long long size, int advice) noexcept
     int PROT_READ, PROT_WRITE, MAP_SHARED
     void* MAP_FAILED
     int open_path "open"(const char* path, int flags, ...) noexcept
@@ -79,33 +78,14 @@ cdef extern from "pynori_disk.h" nogil:
     dirent* readdir(DIR* directory) noexcept
     int closedir(DIR* directory) noexcept
 
-cdef extern from * nogil:
-    """
-    #include <linux/stat.h>
-    #include <unistd.h>
-    /* Asks for no timestamps. After `stat` has read them, Linux 6.13 and later update the inode at the next write,
-       which made a commit 55 microseconds slower. */
-    static int pyn_look_up(int directory, const char *name, uint64_t *inode, uint64_t *size) {
-        struct statx brief;
-        struct stat whole;
-        if (syscall(SYS_statx, directory, name, 0, STATX_INO | STATX_SIZE, &brief) == 0) {
-            *inode = brief.stx_ino;
-            *size = brief.stx_size;
-            return 0;
-        }
-        if (errno != ENOSYS && errno != EPERM) return errno;  /* old kernels and sandboxes lack the call */
-        if (fstatat(directory, name, &whole, 0) != 0) return errno;
-        *inode = whole.st_ino;
-        *size = (uint64_t)whole.st_size;
-        return 0;
-    }
-    """
+cdef extern from "pynori_system.h" nogil:
     int look_up "pyn_look_up"(int directory, const char* name, uint64_t* inode, uint64_t* size_bytes) noexcept
     int mkdirat(int directory, const char* path, unsigned int mode) noexcept
     int symlinkat(const char* target, int directory, const char* name) noexcept
-    int fsync(int descriptor) noexcept
     char* getcwd(char* buffer, size_t size) noexcept
-    int dup3(int descriptor, int replaced, int flags) noexcept
+    int replace_descriptor "pyn_replace_descriptor"(int descriptor, int replaced) noexcept
+    bint is_descriptor_path "pyn_is_descriptor_path"(const char* path) noexcept
+    void stop_read_ahead "pyn_stop_read_ahead"(int descriptor) noexcept
 
 cdef enum:
     PATH_MAX_BYTES = 4096
@@ -116,7 +96,6 @@ cdef const char* DATA_NAME = "data.pynori"
 cdef const char* SEALS_NAME = "seals.pynori"
 cdef const char* UNSETTLED_NAME = "data.creating"
 cdef const char* FIRST_JOURNAL_NAME = "journal.0000000000000001"
-cdef const char* DESCRIPTORS_PATH = "/proc/self/fd/"
 cdef const char* READER_IDENTITY = "a process that has opened it read-only"
 
 cdef enum EntryKind:               # of a directory in which an environment is to be made; bits
@@ -342,9 +321,7 @@ cdef void set_path(RealDisk* real, const char* path) noexcept nogil:
     strncpy(real.path, path, PATH_MAX_BYTES - 1)
     memset(real.absolute_path, 0, PATH_MAX_BYTES)
     # A directory that is opened through a descriptor must still notice when another one takes its name.
-    if (strncmp(path, DESCRIPTORS_PATH, strlen(DESCRIPTORS_PATH)) == 0
-            and strchr(path + strlen(DESCRIPTORS_PATH), c"/") == NULL
-            and readlinkat(AT_FDCWD, path, real.absolute_path, PATH_MAX_BYTES - 1) > 0):
+    if is_descriptor_path(path) and readlinkat(AT_FDCWD, path, real.absolute_path, PATH_MAX_BYTES - 1) > 0:
         strncpy(real.path, real.absolute_path, PATH_MAX_BYTES)
         return
     if path[0] == c"/":
@@ -412,7 +389,7 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     if descriptor < 0:
         return errno
     if strncmp(name, b"run.", 4) == 0:
-        posix_fadvise(descriptor, 0, 0, POSIX_FADV_RANDOM)     # a pass over a sorted run calls `prefetch` itself
+        stop_read_ahead(descriptor)     # a pass over a sorted run calls `prefetch` itself
     file[0] = file_new(disk, name, descriptor)
     if file[0] == NULL:
         return ENOMEM

@@ -76,7 +76,7 @@ cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
 cdef void sync_folder(int directory, const char* path) noexcept nogil:
     cdef int descriptor = openat(directory, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     if descriptor >= 0:
-        fsync(descriptor)
+        sync_descriptor(descriptor, True)
         close_descriptor(descriptor)
 
 
@@ -110,7 +110,7 @@ cdef bint follow_replaced_journals(RealDisk* real) noexcept nogil:
     if descriptor < 0:
         return False
     # The number stays the same, because other threads use it.
-    is_followed = leads_back(real, descriptor) and dup3(descriptor, real.journals, O_CLOEXEC) >= 0
+    is_followed = leads_back(real, descriptor) and replace_descriptor(descriptor, real.journals) == 0
     if is_followed:
         real.journals_inode = inode_at(descriptor, b".")
     close_descriptor(descriptor)

@@ -47,7 +47,7 @@ cdef MemoryName* memory_add(MemoryDisk* memory, const char* name) noexcept nogil
         memory.count += 1
     memset(entry, 0, sizeof(MemoryName))
     strncpy(entry.name, name, DISK_NAME_MAX - 1)
-    entry.descriptor = memory_file()
+    entry.descriptor = memory_file(is_secret=False)
     return entry if entry.descriptor >= 0 else NULL
 
 

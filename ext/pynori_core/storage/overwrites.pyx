@@ -72,7 +72,7 @@ cdef void note_overwrite(Watch* watch) noexcept nogil:
         marker = openat(watch.directory, OVERWRITTEN_NAME, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0o600)
         if marker >= 0:
             close_descriptor(marker)
-            fsync(watch.directory)
+            sync_descriptor(watch.directory, True)
     atomic_store64(&watch.is_overwritten, 1)
 
 

@@ -15,9 +15,13 @@ from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_VERSION, E_WRONG_KEY, OK, atomic_add64, atomic_load64, atomic_store64, atomic_store_pointer,
+    E_CORRUPT, E_IO, E_VERSION, E_WRONG_KEY, OK, atomic_add64, atomic_load64, atomic_store64, atomic_store_pointer,
     error_clear, error_set, hash64, load32, max64,
 )
+
+cdef extern from "<errno.h>":
+    enum:
+        ENOTSUP
 
 cdef enum:
     HASH_ALGORITHM_XXH3 = 1
@@ -65,6 +69,10 @@ cdef int pager_map_for(Pager* pager, uint64_t pages, ErrorDetail* error) noexcep
         result = pager_view(pager, map)
     if result != 0:
         free(map)
+        if result == ENOTSUP and pager.cipher != NULL and pager.window == NULL:
+            error_set(error, E_IO, "this system has no files in memory to hold decrypted pages. Set "
+                      "PYNORI_MEMORY_DIR to a folder on a RAM disk.")
+            return E_IO
         return disk_error(error, result, b"map", DATA_NAME, 0)
     guard_add(map.base, map.size_bytes, DATA_NAME)
     map.older = pager.map

@@ -8,21 +8,7 @@ from libc.stdint cimport uint64_t
 
 from pynori_core.base cimport OK, ErrorDetail, atomic_load64, error_clear, mutex_lock, mutex_unlock
 
-cdef extern from *:
-    """
-    #ifdef __GLIBC__
-    #include <malloc.h>
-    static void pyn_trim_heap(void) { malloc_trim(0); }
-    static void pyn_limit_heaps(int kept_bytes) {
-        mallopt(M_TRIM_THRESHOLD, kept_bytes);
-        mallopt(M_MMAP_THRESHOLD, 32 << 20);  /* the highest value; the call above ends its own growth */
-        mallopt(M_MXFAST, 0);                 /* one small free block on a fast list would stop the trimming */
-    }
-    #else
-    static void pyn_trim_heap(void) {}  /* musl gives free memory back by itself */
-    static void pyn_limit_heaps(int kept_bytes) { (void)kept_bytes; }
-    #endif
-    """
+cdef extern from "pynori_system.h":
     void trim_heap "pyn_trim_heap"() noexcept nogil
     void limit_heaps "pyn_limit_heaps"(int kept_bytes) noexcept nogil
 

@@ -28,9 +28,9 @@ from pynori_core.base cimport (
 
 cdef extern from *:
     """
-    #include <sys/mman.h>
+    #include "pynori_system.h"
     static void *pyn_window_take(size_t size) {
-        void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+        void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | PYN_MAP_SPARSE, -1, 0);
         return memory == MAP_FAILED ? NULL : memory;
     }
     static const uint8_t pyn_zero_block[4096];

@@ -127,7 +127,7 @@ cdef PageWindow* window_make(void* owner, PageLoss* loss) noexcept nogil:
     cdef PageWindow* window = <PageWindow*>calloc(1, sizeof(PageWindow))
     if window == NULL:
         return NULL
-    window.descriptor = memory_file()
+    window.descriptor = memory_file(is_secret=True)
     if window.descriptor < 0:
         free(window)
         return NULL

@@ -6,10 +6,7 @@ pages, each with a valid checksum. So the marker is removed only if no program i
 full check finds nothing.
 """
 
-import errno
-import fcntl
 import os
-import signal
 
 from libc.stdint cimport uint64_t
 
@@ -20,6 +17,9 @@ from pynori_core.storage cimport (
 )
 from pynori_core.base import Busy, CorruptError
 from pynori_core.storage import OVERWRITTEN_MARKER
+
+cdef extern from "pynori_system.h":
+    bint has_writer "pyn_has_writer"(int descriptor) noexcept nogil
 
 
 def accept_overwritten(directory, key=None):
@@ -44,15 +44,12 @@ def accept_overwritten(directory, key=None):
 
 
 cdef bint is_open_for_writing(str path) except -1:
-    """Whether any process has the file open for writing, which Linux tells by refusing a lease. False if unknown."""
+    """Whether any process has the file open for writing. False if unknown."""
     try:
         with open(path, "rb") as file:
-            # The lease ends with the file. If it is broken before, the default signal would end this process.
-            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
-            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
-    except OSError as error:
-        return error.errno == errno.EAGAIN
-    return False
+            return has_writer(file.fileno())
+    except OSError:
+        return False
 
 
 cdef list check_contents(str folder, object key):

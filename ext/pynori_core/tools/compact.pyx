@@ -40,18 +40,8 @@ from pynori_core.trees cimport (
     table_index_put, table_row_offset, tree_get, tree_get64, tree_put, tree_reserve,
 )
 
-cdef extern from *:
-    """
-    #include <errno.h>
-    #include <fcntl.h>
-    #include <stdio.h>
-    #include <sys/syscall.h>
-    #include <unistd.h>
-    /* Two names change places in one step; an errno. */
-    static int pyn_exchange(const char *first, const char *second) {
-        return syscall(SYS_renameat2, AT_FDCWD, first, AT_FDCWD, second, 2u) ? errno : 0;  /* RENAME_EXCHANGE */
-    }
-    """
+cdef extern from "pynori_disk.h":
+    int sync_descriptor "pyn_sync"(int descriptor, bint full) noexcept nogil
     int exchange_names "pyn_exchange"(const char* first, const char* second) noexcept nogil
 
 
@@ -581,6 +571,7 @@ def exchange(str first not None, str second not None):
     cdef bytes second_path = os.fsencode(second)
     cdef const char* first_text = first_path
     cdef const char* second_text = second_path
+    cdef int handle
     cdef int result
     with nogil:
         result = exchange_names(first_text, second_text)
@@ -588,7 +579,8 @@ def exchange(str first not None, str second not None):
         raise OSError(result, os.strerror(result), first, None, second)
     for parent in {os.path.dirname(os.path.abspath(first)), os.path.dirname(os.path.abspath(second))}:
         handle = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
+        with nogil:
+            result = sync_descriptor(handle, True)
+        os.close(handle)
+        if result != 0:
+            raise OSError(result, os.strerror(result), parent)

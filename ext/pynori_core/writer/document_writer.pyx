@@ -1,8 +1,8 @@
 """The Python interface of the writer: it hands batches to the merger (`merger.pyx`) and delivers their results.
 
 `DocumentWriter.execute` waits for the commit without the GIL. `DocumentWriter.submit` returns at once and resolves a
-future later. For that, the merger pushes completed transactions onto a *sink*, which is a lock-free list with an
-eventfd. The `Dispatcher` of an event loop watches that descriptor, and resolves the futures on the loop.
+future later. For that, the merger pushes completed transactions onto a *sink*, which is a lock-free list with a
+`Wake`. The `Dispatcher` of an event loop watches its descriptor, and resolves the futures on the loop.
 
 A *frame* is a group of items that another instance has sent for replication. Times are in *ticks* of 100 ns.
 """
@@ -20,7 +20,7 @@ from pynori_core.encoding import blittable_bytes
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer,
     atomic_store32, atomic_store64, atomic_store_pointer, compare_swap_pointer, error_clear, error_exception, error_set,
-    output_init, sleep_us,
+    output_init, sleep_us, wake_clear, wake_close, wake_open, wake_up, wake_wait,
 )
 from pynori_core.documents cimport (
     STORE_FORKED, applied_results, command_exception, command_results, store_enter_or_raise, store_leave, tag_parse,
@@ -35,8 +35,8 @@ cdef enum:
 cdef int sink_open(Sink* sink) except -1:
     sink.completed = NULL
     sink.pushers = 0
-    sink.wake_fd = wake_open()
-    if sink.wake_fd < 0:
+    sink.wake = wake_open()
+    if sink.wake.reader < 0:
         raise OSError("cannot create a descriptor to wake the event loop")
     return 0
 
@@ -45,7 +45,7 @@ cdef void sink_close(Sink* sink) noexcept nogil:
     """Close the descriptor, after waiting for any thread that has pushed and may be about to write to it."""
     while atomic_load64(&sink.pushers):
         sleep_us(CLOSE_LOOK_US)
-    wake_close(sink.wake_fd)
+    wake_close(sink.wake)
 
 
 cdef UserTxn* sink_take(Sink* sink) noexcept nogil:
@@ -54,7 +54,7 @@ cdef UserTxn* sink_take(Sink* sink) noexcept nogil:
     cdef UserTxn* user
     cdef UserTxn* next
     cdef UserTxn* oldest = NULL
-    wake_clear(sink.wake_fd)
+    wake_clear(sink.wake)
     while True:
         taken = atomic_load_pointer(&sink.completed)
         if taken == NULL or compare_swap_pointer(&sink.completed, taken, NULL):
@@ -112,11 +112,11 @@ cdef class Dispatcher:
     """Resolves, on one event loop, the futures of all databases that were opened there."""
 
     def __cinit__(self):
-        self.sink.wake_fd = -1
+        self.sink.wake.reader = -1
         self.listeners = ()
 
     def __dealloc__(self):
-        if self.sink.wake_fd >= 0:
+        if self.sink.wake.reader >= 0:
             sink_close(&self.sink)
 
     @staticmethod
@@ -131,7 +131,7 @@ cdef class Dispatcher:
             sink_open(&dispatcher.sink)
             dispatcher.loop_reference = ref(loop)
             dispatcher.make_exception = make_exception
-            loop.add_reader(dispatcher.sink.wake_fd, dispatcher.drain)
+            loop.add_reader(dispatcher.sink.wake.reader, dispatcher.drain)
             DISPATCHERS[loop] = dispatcher
         dispatcher.users += 1
         return dispatcher
@@ -143,7 +143,7 @@ cdef class Dispatcher:
         if self.users == 0 and loop is not None:
             DISPATCHERS.pop(loop, None)
             if not loop.is_closed():
-                loop.remove_reader(self.sink.wake_fd)
+                loop.remove_reader(self.sink.wake.reader)
 
     def listen(self, listener):
         """Call `listener()` on the loop after each wake-up from now on: something was committed, or refused."""
@@ -154,7 +154,7 @@ cdef class Dispatcher:
 
     def wake(self):
         """From any thread: something was committed that no future of this loop waited for. The listeners hear of it."""
-        wake_up(self.sink.wake_fd)
+        wake_up(self.sink.wake)
 
     def drain(self):
         """Resolve the futures of everything that is completed, then tell the listeners that there may be more."""
@@ -553,7 +553,7 @@ cdef UserTxn* run_all(Merger* merger, Sink* sink, UserTxn* waiting, int waiting_
             done = user
         if on_their_way == 0:
             continue
-        wake_wait(sink.wake_fd)
+        wake_wait(sink.wake)
         user = sink_take(sink)
         while user != NULL:
             next = user.next

@@ -17,9 +17,10 @@ from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport strlen
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output,
+    E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output, Wake,
     atomic_load_pointer, condition_broadcast, condition_destroy, condition_init, condition_wait, error_clear, error_set,
-    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_init, output_release,
+    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_init, output_release, wake_clear, wake_close, wake_open,
+    wake_up,
 )
 from pynori_core.documents cimport (
     COMMAND_EXTEND, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, FRAME_BYTES_MAX, ITEM_NOTE,
@@ -54,7 +55,7 @@ cdef struct GateState:
     uint64_t commit_id                 # that an accepted offer of changes has got
     bint is_closed
     bint is_settled
-    int wake_fd
+    Wake wake
     # The offer. The writer changes it only while the gate is idle.
     uint64_t position
     uint64_t parent_id
@@ -218,7 +219,7 @@ cdef int gate_await_verdict(GateState* gate) noexcept nogil:
     mutex_lock(&gate.lock)
     if not gate.is_closed:
         gate.stage = GATE_OFFERED
-        wake_up(gate.wake_fd)
+        wake_up(gate.wake)
         while gate.stage != GATE_IDLE:
             condition_wait(&gate.decided, &gate.lock)
         verdict = gate.verdict
@@ -262,13 +263,12 @@ cdef class Gate:
         output_init(&self.state.frame, FRAME_BYTES_MAX)
         output_init(&self.state.receipts, FRAME_BYTES_MAX)
         output_init(&self.state.effects, FRAME_BYTES_MAX)
-        self.state.wake_fd = wake_open()
-        if self.state.wake_fd < 0:
+        self.state.wake = wake_open()
+        if self.state.wake.reader < 0:
             raise OSError("cannot create a descriptor to wake the event loop")
 
     def __dealloc__(self):
-        if self.state.wake_fd >= 0:
-            wake_close(self.state.wake_fd)
+        wake_close(self.state.wake)
         output_release(&self.state.frame)
         output_release(&self.state.receipts)
         output_release(&self.state.effects)
@@ -277,14 +277,14 @@ cdef class Gate:
 
     def fileno(self):
         """Return a descriptor that becomes readable with each offer."""
-        return self.state.wake_fd
+        return self.state.wake.reader
 
     def take(self):
         """Return the offer that waits, or None."""
         cdef GateState* gate = &self.state
         cdef Offer offer = Offer.__new__(Offer)
         cdef char text[VECTOR_TEXT_MAX]
-        wake_clear(gate.wake_fd)
+        wake_clear(gate.wake)
         mutex_lock(&gate.lock)
         try:
             if gate.stage != GATE_OFFERED:

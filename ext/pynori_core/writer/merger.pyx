@@ -18,7 +18,7 @@ from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex,
     Thread, atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast,
     condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy,
-    mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start,
+    mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start, wake_up,
 )
 from pynori_core.documents cimport (
     COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
@@ -29,9 +29,6 @@ from pynori_core.storage cimport (
     txn_release, txn_rollback, txn_savepoint,
 )
 from pynori_core.trees cimport prefetch
-
-cdef extern from "<unistd.h>":
-    long write_bytes "write"(int fd, const void* bytes, size_t size) noexcept nogil
 
 cdef extern from "<sched.h>":
     int sched_yield() noexcept nogil
@@ -79,7 +76,6 @@ cdef struct Merger:
 cdef void sink_push(Sink* sink, UserTxn* newest, UserTxn* oldest) noexcept nogil:
     """Put a chain, newest first, in front of what the event loop has not fetched; wake the loop if that was nothing."""
     cdef void* before
-    cdef uint64_t one = 1
     atomic_add64(&sink.pushers, 1)
     while True:
         before = atomic_load_pointer(&sink.completed)
@@ -87,7 +83,7 @@ cdef void sink_push(Sink* sink, UserTxn* newest, UserTxn* oldest) noexcept nogil
         if compare_swap_pointer(&sink.completed, before, newest):
             break
     if before == NULL:
-        write_bytes(sink.wake_fd, &one, sizeof(one))
+        wake_up(sink.wake)
     atomic_add64(&sink.pushers, <uint64_t>-1)
 
 

@@ -3,13 +3,13 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport Output
+from pynori_core.base cimport Output, Wake
 from pynori_core.documents cimport CommandFailure
 
 cdef struct Sink:                      # where completed user transactions wait for an event loop
     void* completed                    # UserTxn, newest first; atomic
     uint64_t pushers                   # threads inside a push; atomic. The sink stays as long as there are any
-    int wake_fd                        # written to, and so readable, when `completed` was empty
+    Wake wake                          # woken when `completed` was empty
 
 cdef struct Waiter                     # private: a thread in merger_execute
 
