@@ -18,7 +18,7 @@ from typing import Any, Self
 
 from pynori.drill.launcher import LaunchedServer
 from pynori.limits import QUERY_FIELD_SCANS_MAX
-from pynori.runtime.system.cpu_time import cpu_time_ms
+from pynori.runtime.system.host import cpu_time_ms
 from pynori.runtime.system.resources import private_bytes
 
 HERE = Path(__file__).resolve().parent

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import copy
-import select
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
@@ -35,6 +34,7 @@ from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrde
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool, submit_alone
+from pynori.runtime.system.host import has_socket_sets
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -124,7 +124,7 @@ class Calls:
         is_remote = database is not None and database.backend.is_remote
         self._embedded = None if is_remote else database  # None if no query may run inline
         self._run_inline: Callable[[Callable[[], Any]], Any] = run_inline
-        self._uses_fibers = is_remote and hasattr(select, "epoll")  # gevent removes it.
+        self._uses_fibers = is_remote and has_socket_sets()
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         # Writes that wait for a transaction may occupy all threads of the first pool.
         self._urgent_pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")

@@ -17,6 +17,7 @@ from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Destination, Entr
 from pynori.backup.destinations_s3 import BUCKET_PREFIX, Bucket, settings_at
 from pynori.errors import DiskFull, InvalidArgument, StorageFailed
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.system.host import sync_file
 
 __all__ = ["BUCKET_PREFIX", "Bucket", "Destination", "Entry", "Folder", "destination_at"]
 
@@ -73,7 +74,7 @@ class Folder(Destination):
             yield cast(BinaryIO, Sink(_failures("write", path)(file.write)))
             with _failures("write", path):
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
                 file.close()
                 unfinished.replace(path)
                 sync_directory(path.parent)

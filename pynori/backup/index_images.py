@@ -9,7 +9,6 @@ is thus paused only for the local copy, however slow the destination is.
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import tempfile
@@ -28,6 +27,7 @@ from pynori.errors import Corrupt
 from pynori.indexes.folders import BESIDE, IndexFolders
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
+from pynori.runtime.system.host import sync_file
 from pynori.security.keys import Key
 
 _LAST_TXN: Final = 2**63  # Later than any transaction, so `accept_loss_after` accepts no loss.
@@ -85,7 +85,7 @@ def adopt_images(directory: Path, database_id: str, key: Key | None) -> None:
     """Sync the restored files of the indexes, and mark them as belonging to the new database."""
     for path in directory.glob("*/*"):
         with path.open("rb") as file:
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         sync_directory(path.parent)
     folders = IndexFolders(directory, database_id, key)
     for path in folders.entries():

@@ -17,6 +17,7 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import ServerNotReachable, with_query
 from pynori.runtime.system import thread_report
+from pynori.runtime.system.host import descriptor_of
 from pynori.runtime.time.clock import SystemClock
 
 _WAIT_MS = 45_000  # a node gives up on another one much earlier
@@ -86,6 +87,6 @@ def _holder(folder: Path) -> int | None:
     with contextlib.suppress(OSError, ValueError):
         lock = (folder / "lock").resolve()
         process_id = int(lock.read_text().removeprefix("process "))
-        if thread_report.descriptor_of(process_id, str(lock)) is not None:
+        if descriptor_of(process_id, str(lock)) is not None:
             return process_id
     return None

@@ -17,6 +17,7 @@ from pynori.cli.columns import size
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.config import Settings
 from pynori.runtime.system import machine, resources
+from pynori.runtime.system.host import clock_error_ms, file_system, raise_open_files_max
 
 GIB = 1_024 * limits.MIB
 OPEN_FILES_MIN = 8_192  # for 256 loaded databases with a few indexes each, and their clients
@@ -85,7 +86,7 @@ def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
 
 
 def _of_file_system(folder: Path) -> Finding:
-    kind, options = machine.file_system(folder)
+    kind, options = file_system(folder)
     description = f"{kind or 'unknown'} at {folder}"
     if kind in ("tmpfs", "ramfs"):
         return Finding("file system", "problem", description, "It is memory, which a reboot empties. Use a disk.")
@@ -124,7 +125,7 @@ def _of_resources() -> Iterator[Finding]:
     count = resources.processors()
     advice = "Requests, commits and indexing share it. A second one lowers latency." if count == 1 else ""
     yield Finding("processors", "note" if count == 1 else "ok", str(count), advice, count)
-    resources.raise_open_files_max()
+    raise_open_files_max()
     files = resources.open_files_max()
     advice = f"Raise the hard limit to at least {OPEN_FILES_MIN:,} (LimitNOFILE, ulimit -Hn)."
     is_short = files < OPEN_FILES_MIN
@@ -135,7 +136,7 @@ def _of_resources() -> Iterator[Finding]:
 
 
 def _of_clock() -> Finding:
-    error_ms = machine.clock_error_ms()
+    error_ms = clock_error_ms()
     if error_ms is None:
         advice = "Run chrony or systemd-timesyncd on the host. Expiration and certificates depend on the clock."
         return Finding("clock", "note", "the kernel does not report it as synchronized", advice)

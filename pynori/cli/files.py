@@ -18,6 +18,7 @@ from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.errors import PynoriError
 from pynori.runtime.files.folders import PUT_ASIDE
+from pynori.runtime.system.host import sync_file
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 
@@ -91,7 +92,7 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
         with file:
             yield file
             file.flush()
-            os.fsync(file.fileno())  # some file systems report a full disk only now
+            sync_file(file.fileno())  # some file systems report a full disk only now
         temporary.rename(path)
     except BaseException:
         temporary.unlink(missing_ok=True)

@@ -13,6 +13,7 @@ from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.terminal import end, say
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.system.host import sync_file
 from pynori.security.key_ring import KEYS, KeyRing, has_ring
 from pynori.security.keys import Key
 from pynori.server.process.data_directory import DataDirectory
@@ -32,7 +33,7 @@ def new(file: Path) -> None:
     with using(file), os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as out:
         out.write(Key.generate().text() + "\n")
         out.flush()
-        os.fsync(out.fileno())
+        sync_file(out.fileno())
         sync_directory(file.parent)
     say(f"{file}: keep a copy in a safe place. Nobody can read the data without the key.")
 

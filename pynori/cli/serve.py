@@ -34,7 +34,8 @@ from pynori.runtime.net.sockets import require_free
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
-from pynori.runtime.system import resources, thread_report
+from pynori.runtime.system import thread_report
+from pynori.runtime.system.host import raise_open_files_max
 
 if TYPE_CHECKING:
     from pynori.http.connection.listener import Listener
@@ -115,7 +116,7 @@ async def _serve(loaded: Loaded) -> None:
     _require_addresses(settings, None if may_move else address)
     stopping = _watch_signals()
     memory = MemoryBudget(settings)
-    resources.raise_open_files_max()
+    raise_open_files_max()
     use_short_slices(limits.SERVING_SLICE_US)
     asyncio.get_running_loop().set_default_executor(FairPool())
     server = await Server.start(settings, on_demand=True)

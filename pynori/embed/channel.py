@@ -17,6 +17,7 @@ from pynori_core.documents import CommandResult, StoredDocument, StreamItem
 
 from pynori.api.records import ReceivedDocument, ReceivedItem, ReceivedResult
 from pynori.errors import InvalidArgument, error_of_code
+from pynori.runtime.system.host import SEND_WITHOUT_SIGNAL
 
 VERSION = 1
 REVISION = 1  # of the calls within VERSION. Holders of version 0.3.0 and older name none.
@@ -68,7 +69,7 @@ class Channel:
             raise InvalidArgument(
                 f"an argument cannot be sent to the process that holds the folder: {error}"
             ) from error
-        self.connection.sendall(len(data).to_bytes(SIZE_BYTES, "little") + data, socket.MSG_NOSIGNAL)
+        self.connection.sendall(len(data).to_bytes(SIZE_BYTES, "little") + data, SEND_WITHOUT_SIGNAL)
 
     def receive(self) -> Any:
         return msgspec.msgpack.decode(self._exactly(int.from_bytes(self._exactly(SIZE_BYTES), "little")))

@@ -114,7 +114,7 @@ class Holder(Held):
             with contextlib.suppress(OSError):
                 require_own_files(self._socket_path)
                 self._socket_path.unlink()
-            self._listener.shutdown(socket.SHUT_RDWR)
+            self._listener.stop()
             self._acceptor.join()
             self._listener.close()
             guests = self._guests.copy()

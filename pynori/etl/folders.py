@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pynori.errors import InvalidArgument
+from pynori.runtime.system.host import is_within
 
 
 class Folders(NamedTuple):
@@ -32,7 +33,7 @@ class Folders(NamedTuple):
         path = _real(given if self.root is None else self.root / given)
         if self.root is not None and not path.is_relative_to(_real(self.root)):
             raise InvalidArgument(f"the path {text[:200]!r} is outside Etl.LocalRootPath")
-        if self.data is not None and path.is_relative_to(_real(self.data)):
+        if self.data is not None and is_within(path, _real(self.data)):
             raise InvalidArgument(f"the path {text[:200]!r} is in the data directory")
         return path
 

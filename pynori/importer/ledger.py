@@ -23,6 +23,7 @@ from pynori_core.base import xxh3_64_of
 
 from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.rows import BrokenFile, Row
+from pynori.runtime.system.host import sync_file
 
 _KEY_SIZE_BYTES = 12
 _HASHES = struct.Struct("<QQ")
@@ -131,7 +132,7 @@ class Ledger:
         self._file.seek(self._size_bytes)
         self._size_bytes += self._file.write(self._cover.hide(msgspec.json.encode((marks, ids))) + b"\n")
         self._file.flush()
-        os.fsync(self._file.fileno())
+        sync_file(self._file.fileno())
 
     def ids(self) -> Iterator[list[str]]:
         """The ids of all entries, a segment at a time."""

@@ -10,7 +10,6 @@ inspection.
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from collections.abc import Iterator
@@ -26,6 +25,7 @@ from pynori_core.index import IndexStore
 from pynori.runtime.files.bound_folder import real_path, require_own_files
 from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.reporting import log
+from pynori.runtime.system.host import sync_file
 from pynori.security.keys import Key
 
 FORMAT = 5  # The version of the index format. FORMAT.md lists what each version changed.
@@ -144,7 +144,7 @@ class IndexFolders:
                 with probe.open("wb") as file:
                     file.write(bytes(PROBE_BYTES))
                     file.flush()
-                    os.fsync(file.fileno())
+                    sync_file(file.fileno())
                 return True
             finally:
                 probe.unlink(missing_ok=True)

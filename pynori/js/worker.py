@@ -30,7 +30,6 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import IO, Any
 
 import msgspec
@@ -63,7 +62,7 @@ from pynori.limits import (
 )
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.script_shares import Shares
-from pynori.runtime.system.cpu_time import cpu_time_ms, is_runnable
+from pynori.runtime.system.host import cpu_time_ms, is_runnable, volunteer_for_oom_kill
 from pynori.runtime.time.clock import SystemClock
 
 FLUSH_MS = 5  # The longest time for which results are buffered to be sent together.
@@ -546,8 +545,7 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent decides when to end
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, os.getppid()) + SCRIPT_WORKER_NICE)
-    with contextlib.suppress(OSError):
-        Path("/proc/self/oom_score_adj").write_text("1000")  # a kernel without memory ends a child, not the server
+    volunteer_for_oom_kill()  # a kernel without memory ends a child, not the server
     time_ms, memory_size_bytes, stack_size_bytes = map(int, sys.argv[1:4])
     limits = ScriptLimits(time_ms, memory_size_bytes, stack_size_bytes)
     engine = ScriptEngine(limits)

@@ -1,6 +1,6 @@
 """The disk of a host: the log-structured stores of an environment of its own.
 
-Writes go to memory on the event loop. A sync runs on a thread of the engine, which wakes the loop through an eventfd.
+Writes go to memory on the event loop. A sync runs on a thread of the engine, which wakes the loop through a `Wake`.
 When compaction falls behind, syncs are reported later and later, so that callers slow down before writes must stop.
 """
 
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -23,6 +22,7 @@ from pynori.cluster.consensus.store import encrypt_store
 from pynori.keyvalue.replicas import NODE_STORE
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.files.replacement import finish_replacement
+from pynori.runtime.system.host import Wake
 from pynori.security.keys import Key
 
 _ROUND_KEY = b"sync"
@@ -43,8 +43,8 @@ class LsmDisk:
         self.peek = partial(lsm.get, wait=False)
         self.round_number = int.from_bytes(lsm.get(NODE_STORE, _ROUND_KEY) or b"", "little")
         self.on_durable: Callable[[int], object] = lambda number: None
-        self._descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self.syncs = Syncs(lsm, self._descriptor)
+        self._wake = Wake()
+        self.syncs = Syncs(lsm, self._wake.writer)
         self._synced: Callable[[EngineError | None], None] = lambda error: None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._warming: set[asyncio.Future[bytes | None]] = set()
@@ -76,7 +76,7 @@ class LsmDisk:
 
     def listen(self, synced: Callable[[EngineError | None], None]) -> None:
         self._synced, self._loop = synced, asyncio.get_running_loop()
-        self._loop.add_reader(self._descriptor, self._woken)
+        self._loop.add_reader(self._wake.reader, self._woken)
 
     def sync(self) -> None:
         assert self._loop is not None
@@ -92,7 +92,7 @@ class LsmDisk:
     def _woken(self) -> None:
         """Report a finished sync to the listener, with a delay that grows as compaction falls behind."""
         assert self._loop is not None
-        os.eventfd_read(self._descriptor)
+        self._wake.clear()
         if (failure := self.syncs.take_failure()) is not None:
             self._synced(failure)
             return
@@ -134,14 +134,14 @@ class LsmDisk:
             return
         self._is_closed = True
         if self._loop is not None:
-            self._loop.remove_reader(self._descriptor)
+            self._loop.remove_reader(self._wake.reader)
         if self._warming:
             await asyncio.wait(self._warming)
         await asyncio.get_running_loop().run_in_executor(None, self._close)
 
     def _close(self) -> None:
         self.syncs.close()
-        os.close(self._descriptor)
+        self._wake.close()
         for resource in (self.lsm, self.env):
             with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # acknowledged writes are synced
                 resource.close()

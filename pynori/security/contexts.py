@@ -5,12 +5,13 @@ They allow only TLS 1.2 and 1.3, with forward secrecy and authenticated ciphers.
 
 from __future__ import annotations
 
-import os
+import errno
 import ssl
 from collections.abc import Iterable
 from pathlib import Path
 
 from pynori.errors import InvalidArgument
+from pynori.runtime.system.host import paths_of_secret
 from pynori.security.files import pem_blocks, read_file, unwrapped
 
 CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"  # of TLS 1.2; all those of TLS 1.3 are such
@@ -20,6 +21,7 @@ _CAUSES = {
     "CA_MD_TOO_WEAK": "it is signed with an insecure hash, such as SHA-1",
     "KEY_VALUES_MISMATCH": "the private key does not belong to the certificate",
 }
+_UNKNOWN_CAUSE = "its private key is missing, is damaged, or needs another password"
 
 
 def new_context(pem: bytes | None, password: str | None = None, *, is_server: bool = False) -> ssl.SSLContext:
@@ -29,14 +31,15 @@ def new_context(pem: bytes | None, password: str | None = None, *, is_server: bo
     context.options |= ssl.OP_NO_RENEGOTIATION
     context.set_ciphers(CIPHERS)
     if pem is not None:
-        # `ssl` reads keys only from files, so use a file in memory, which keeps the key off the disk.
-        with open(_memory_file(), "wb", buffering=0) as file:
-            file.write(pem)
+        with paths_of_secret(pem) as (certificate_path, key_path):  # `ssl` reads keys only from files.
             try:
-                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password=password or "")
+                context.load_cert_chain(certificate_path, key_path, password=password or "")
             except ssl.SSLError as error:
-                unknown = "its private key is missing, is damaged, or needs another password"
-                raise InvalidArgument(_CAUSES.get(error.reason, unknown)) from None
+                raise InvalidArgument(_CAUSES.get(error.reason, _UNKNOWN_CAUSE)) from None
+            except OSError as error:
+                if error.errno != errno.ESPIPE:  # After OpenSSL has read a pipe, this hides its own error.
+                    raise
+                raise InvalidArgument(_UNKNOWN_CAUSE) from None
     return context
 
 
@@ -58,9 +61,3 @@ def read_authorities(path: Path) -> list[bytes]:
             f"{path} cannot be the authority: it contains no complete certificate in PEM or DER"
         ) from None
     return found
-
-
-def _memory_file() -> int:
-    if hasattr(os, "memfd_create"):  # not in a Python that was built for an old C library
-        return os.memfd_create("credential")
-    return os.open("/dev/shm", os.O_TMPFILE | os.O_WRONLY, 0o600)

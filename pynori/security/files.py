@@ -16,6 +16,7 @@ from pathlib import Path
 
 from pynori.errors import InvalidArgument
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX
+from pynori.runtime.system.host import sync_file
 
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:[^-]++|-(?!-))*+)-----END \1-----")
 
@@ -78,4 +79,4 @@ def write_private(path: Path, data: bytes) -> None:
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from pynori.runtime.files.bound_folder import require_own_files
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.system.host import sync_file
 from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
 
@@ -28,6 +29,6 @@ def replace_file(path: Path, content: bytes, key: Key | None) -> None:
             with SealedWriter(file, key) as writer:
                 writer.write(content)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     temporary.rename(path)
     sync_directory(path.parent)

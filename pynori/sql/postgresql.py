@@ -7,7 +7,6 @@ has no replication and cannot be interrupted from another thread.
 
 from __future__ import annotations
 
-import os
 import re
 import select
 import weakref
@@ -15,6 +14,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
 from pynori.errors import SqlFailed, StatementFailed
+from pynori.runtime.system.host import Wake
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.connections import SILENCE_SECONDS, connect_postgresql, sql_errors
 
@@ -45,12 +45,13 @@ class Interrupt:
 
     def __init__(self) -> None:
         self.is_set = False
-        self.descriptor = os.eventfd(0)
-        weakref.finalize(self, os.close, self.descriptor)
+        self._wake = Wake()
+        self.descriptor = self._wake.reader
+        weakref.finalize(self, self._wake.close)
 
     def set(self) -> None:
         self.is_set = True
-        os.eventfd_write(self.descriptor, 1)
+        self._wake.set()
 
     def check(self) -> None:
         if self.is_set:

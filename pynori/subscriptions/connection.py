@@ -37,6 +37,7 @@ from pynori.errors import (
 from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.runtime.system.host import limit_retransmission
 from pynori.runtime.time.clock import wire_time
 from pynori.subscriptions.batches import Batch
 from pynori.subscriptions.definitions import Entry
@@ -133,7 +134,7 @@ class WorkerConnection(asyncio.Protocol):
         raw_socket = transport.get_extra_info("socket")
         if raw_socket is not None and raw_socket.family in (socket.AF_INET, socket.AF_INET6):
             # Heartbeats that nobody receives end the connection, and free the subscription.
-            raw_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limits.SUBSCRIPTION_SILENCE_MS)
+            limit_retransmission(raw_socket, limits.SUBSCRIPTION_SILENCE_MS)
         self._task = self._loop.create_task(self._run(), name="subscription worker")
 
     def data_received(self, data: bytes) -> None:

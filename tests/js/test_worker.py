@@ -22,7 +22,7 @@ from pynori.js.engine import Program, ProgramCall, ScriptEngine, ScriptLimits, S
 from pynori.js.scripts import Scripts
 from pynori.js.worker import ScriptWorkers
 from pynori.runtime.scheduling.jobs import Job
-from pynori.runtime.system.cpu_time import is_runnable
+from pynori.runtime.system.host import is_runnable
 
 
 @pytest.fixture

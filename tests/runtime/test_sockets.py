@@ -10,7 +10,8 @@ import pytest
 import uvloop
 
 from pynori.runtime.net.address import Address
-from pynori.runtime.net.sockets import dial, dial_blocking, listen, port_owner, require_free
+from pynori.runtime.net.sockets import dial, dial_blocking, listen, require_free
+from pynori.runtime.system.host import port_owner
 
 ANY_PORT = Address("http", "127.0.0.1", 0)
 

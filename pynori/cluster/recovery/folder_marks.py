@@ -17,9 +17,6 @@ of old files is synced, because it says more than that. All functions block. TAB
 from __future__ import annotations
 
 import contextlib
-import ctypes
-import os
-import struct
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
@@ -27,17 +24,12 @@ from pathlib import Path
 import msgspec
 
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.system import host
 
 RECORD = "origin.json"
 DETACHED = "detached"  # the name of the empty file that `mark_as_detached` creates
 _SEAL_PREFIX = "origin.seal."
 _DATA_FILE = "data.pynori"
-
-# For the system call statx, which Python does not offer.
-_AT_FDCWD = -100
-_STATX_BTIME = 0x800
-_STATX_SIZE_BYTES = 256
-_STATX_FIELDS = struct.Struct("=I76xqI")  # stx_mask, and the seconds and nanoseconds of stx_btime
 
 
 class Origin(Enum):
@@ -120,15 +112,12 @@ def mark_as_detached(folder: Path) -> None:
 
 def boot_id(folder: Path) -> str:
     """Return the id of the present boot, or "" if the system has none. Simulations find the machine by `folder`."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    except OSError:
-        return ""
+    return host.boot_id()
 
 
 def _sync_file(path: Path) -> None:
     with path.open("rb") as file:
-        os.fsync(file.fileno())
+        host.sync_file(file.fileno())
 
 
 def _seal_path(folder: Path, seal: int) -> Path:
@@ -147,24 +136,8 @@ def _fingerprint(folder: Path, seal: int) -> list[int]:
     data_path = folder / _DATA_FILE
     fingerprint: list[int] = []
     with contextlib.suppress(OSError):
+        # The inode alone does not identify a file, because a new file may get the inode of a deleted one.
         seal_status = seal_path.stat()
-        fingerprint += (seal_status.st_ino, _birth_ns(seal_path), seal_status.st_mtime_ns)
-        fingerprint += (data_path.stat().st_ino, _birth_ns(data_path))
+        fingerprint += (seal_status.st_ino, host.birth_ns(seal_path), seal_status.st_mtime_ns)
+        fingerprint += (data_path.stat().st_ino, host.birth_ns(data_path))
     return fingerprint
-
-
-def _birth_ns(path: Path) -> int:
-    """Return when a file was created, or 0 if the system does not record it.
-
-    The inode alone does not identify a file, because a new file may get the inode of a deleted one.
-    """
-    libc = ctypes.CDLL(None)
-    if not hasattr(libc, "statx"):
-        return 0
-    status = ctypes.create_string_buffer(_STATX_SIZE_BYTES)
-    if libc.statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) != 0:
-        return 0
-    mask, seconds, nanoseconds = _STATX_FIELDS.unpack_from(status)
-    if not mask & _STATX_BTIME:
-        return 0
-    return int(seconds * 10**9 + nanoseconds)

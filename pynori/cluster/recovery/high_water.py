@@ -18,6 +18,8 @@ import os
 import struct
 from pathlib import Path
 
+from pynori.runtime.system.host import VOLATILE_FOLDER
+
 _SLOT = struct.Struct("<QQ")  # the key of a store, and its position
 _SLOTS = 65_536
 
@@ -69,7 +71,7 @@ def _descriptor() -> int:
 
     All users can write to its folder, so a link or a file of another user is refused.
     """
-    path = f"/dev/shm/pynori-high-water-1-{os.geteuid()}"
+    path = f"{VOLATILE_FOLDER}/pynori-high-water-1-{os.geteuid()}"
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
     status = os.fstat(descriptor)
     if status.st_uid != os.geteuid() or status.st_nlink != 1:

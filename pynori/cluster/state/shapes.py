@@ -12,6 +12,7 @@ from pynori.cluster.model import records, strong, topology, topology_etags
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.replica import FIRST_TAG, Replica
+from pynori.runtime.system.host import IS_MACOS
 from pynori.runtime.system.resources import processors
 from pynori.runtime.time.clock import Clock
 
@@ -155,7 +156,7 @@ class Shapes:
             "UsableMemoryInGb": _INSTALLED_MEMORY_GB,
             "BuildInfo": {"ProductVersion": "7.2", "BuildVersion": 72000, "CommitHash": "", "FullVersion": "7.2.0"},
             "OsInfo": {
-                "Type": "Linux",
+                "Type": "MacOS" if IS_MACOS else "Linux",
                 "FullName": platform.platform(),
                 "Version": platform.release(),
                 "BuildVersion": platform.release(),

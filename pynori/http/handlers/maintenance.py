@@ -26,6 +26,7 @@ from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
 from pynori.runtime.files.journal_folders import journal_folder, move_journals
 from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.system.host import is_within
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
@@ -226,7 +227,7 @@ async def put_journals(request: Request) -> Response:
     if root is not None and not (root.is_absolute() and root.is_dir()):
         raise InvalidArgument(f"'folder' must be the absolute path of a folder on the node, got '{folder_text[:200]}'")
     data = request.server.data_directory
-    if root is not None and data is not None and root.resolve().is_relative_to(data.databases.resolve()):
+    if root is not None and data is not None and is_within(root.resolve(), data.databases.resolve()):
         raise InvalidArgument(f"'folder' must be outside of {data.databases}, got '{folder_text[:200]}'")
     name = request.database_name
     folder = await databases.uninterrupted(f"move of the journals of {name}", _move_journals(databases, name, root))

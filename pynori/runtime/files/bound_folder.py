@@ -2,7 +2,10 @@
 
 Linux resolves `/proc/self/fd/N/name` within the directory that N has open, whatever has become of that directory's
 name. Such a *bound path* works with every function that takes a path. It is valid only in this process and its forks,
-and only until its `BoundFolder` is closed. Without /proc, the ordinary path is used.
+and only until its `BoundFolder` is closed.
+
+Other systems have no such paths. There a bound path is the ordinary one after one or more `/..`, a spelling that no
+other `BoundFolder` has. It does not follow a directory that is moved, but tells `require_own_files` whose it is.
 
 The files of a directory can be replaced too. Code that creates, replaces or removes a file of an open database by its
 name therefore calls `require_own_files` first. The engine checks its commits itself.
@@ -19,14 +22,15 @@ from pathlib import Path
 
 from pynori.errors import DatabaseClosed, StorageFailed
 from pynori.runtime.files.folders import DATA_FILE, read_headers
+from pynori.runtime.system.host import DESCRIPTOR_LINKS, open_directory
 from pynori.runtime.threadsafe.cache import LruCache
 
-_DESCRIPTORS = "/proc/self/fd"
-_BOUND_PATH = re.compile(rf"{_DESCRIPTORS}/\d+")
-_HAS_DESCRIPTORS = os.path.isdir(_DESCRIPTORS)
+# What sets a bound path apart from an ordinary one.
+_BOUND_PREFIX = re.compile(rf"{DESCRIPTOR_LINKS}/\d+" if DESCRIPTOR_LINKS else r"(?<![\w.])(/\.\.)+/")
 _ENVIRONMENT_ID = slice(32, 48)  # `FileHeader.env_id`, in the data file
 # The identity of the open data file, by bound path. Only the owner of a descriptor changes its entry.
 _data_files = LruCache[str, set[tuple[int, bytes]]](sys.maxsize)
+_spellings: dict[Path, int] = {}  # the descriptor that owns each one in use; changed only by single, atomic calls
 
 
 class BoundFolder:
@@ -35,9 +39,9 @@ class BoundFolder:
     def __init__(self, directory: Path, origin: BoundFolder | None = None) -> None:
         """Open a directory. Raises OSError."""
         self._descriptors: list[int] = []
-        self._descriptors.append(os.open(directory, os.O_PATH | os.O_DIRECTORY))
+        self._descriptors.append(open_directory(directory))
         self._status = os.fstat(self._descriptors[0])
-        self._path = Path(f"{_DESCRIPTORS}/{self._descriptors[0]}") if _HAS_DESCRIPTORS else directory.resolve()
+        self._path = _bind_path(directory, self._descriptors[0])
         _data_files.pop(str(self._path))  # A daemonized process reuses the numbers of its descriptors.
         # The absolute path when it was first opened: with the symbolic links that the caller used, and without.
         self.given: Path = directory.absolute() if origin is None else origin.given
@@ -76,6 +80,7 @@ class BoundFolder:
             descriptor = self._descriptors.pop()
             if self._is_at(descriptor):
                 _data_files.pop(str(self._path))
+                _spellings.pop(self._path, None)
                 os.close(descriptor)
 
     __del__ = close
@@ -90,13 +95,31 @@ class BoundFolder:
         return DatabaseClosed(f"{self.location} now contains a different database. Open it again.")
 
 
+def _bind_path(directory: Path, descriptor: int) -> Path:
+    """Return the bound path of a directory that has just been opened."""
+    if DESCRIPTOR_LINKS:
+        return Path(f"{DESCRIPTOR_LINKS}/{descriptor}")
+    path = Path(f"/..{directory.resolve()}")
+    while _spellings.setdefault(path, descriptor) != descriptor:
+        path = Path(f"/..{path}")
+    return path
+
+
+def _bound_folder_of(path: Path) -> str | None:
+    """Return the bound path with which a path begins, or None."""
+    if DESCRIPTOR_LINKS:
+        prefix = _BOUND_PREFIX.match(str(path))
+        return None if prefix is None else prefix[0]
+    return next((str(folder) for folder in (path, *path.parents) if folder in _spellings), None)
+
+
 def require_own_files(path: Path) -> None:
     """Raise OSError if a path is in a bound folder that no longer has the data file to which it was tied."""
-    folder = _BOUND_PATH.match(str(path))
-    if folder is None or (identity := _data_files.get(folder[0])) is None:
+    folder = _bound_folder_of(path)
+    if folder is None or (identity := _data_files.get(folder)) is None:
         return
     with suppress(FileNotFoundError):
-        if _identify_data_file(folder[0]) & identity:
+        if _identify_data_file(folder) & identity:
             return
     raise OSError(errno.ESTALE, "the database's files were deleted or replaced while they were open")
 
@@ -113,7 +136,7 @@ def _identify_data_file(directory: str) -> set[tuple[int, bytes]]:
 
 def with_real_paths(message: object) -> str:
     """Return a message in which each bound path is replaced with the one that a user knows."""
-    return _BOUND_PATH.sub(lambda match: os.path.realpath(match[0]), str(message))
+    return _BOUND_PREFIX.sub(lambda match: os.path.realpath(match[0]), str(message))
 
 
 def real_path(path: Path) -> Path:

@@ -16,6 +16,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from pynori.runtime.system.host import sync_file
+
 DELETED: Final = ".deleted-"
 PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instance's folder that a server has kept
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
@@ -33,7 +35,7 @@ def sync_directory(directory: Path) -> None:
     """Make a folder's entries durable. Without this, a power cut can lose a new file although its data was synced."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)
 

@@ -7,13 +7,13 @@ its original. ext/FORMAT.md has the layout.
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from pathlib import Path
 from typing import Final
 
 from pynori.runtime.files.folders import JOURNALS, JOURNALS_OWNER, own_journals, sync_directory
+from pynori.runtime.system.host import sync_file
 
 _PATTERN: Final = "journal.*"
 
@@ -64,7 +64,7 @@ def _copy(source: Path, target: Path) -> None:
     _remove_journals(target)
     for journal in source.glob(_PATTERN):
         with open(shutil.copy(journal, target), "rb") as copy:
-            os.fsync(copy.fileno())
+            sync_file(copy.fileno())
     sync_directory(target)
 
 

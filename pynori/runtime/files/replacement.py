@@ -24,6 +24,7 @@ from typing import Final
 import msgspec
 
 from pynori.runtime.files.folders import DATA_FILE, own_journals, read_headers, sync_directory
+from pynori.runtime.system.host import sync_file
 
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
@@ -79,7 +80,7 @@ def _write_synced(path: Path, content: bytes) -> None:
     with path.open("wb") as file:
         file.write(content)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
 
 
 def _digest_files(folder: Path) -> dict[str, str]:
@@ -127,7 +128,7 @@ def finish_replacement(folder: Path) -> None:
             _move_files(staged, folder)
         # Later journals may have obsolete names, so the list must be gone for good before the environment is opened.
         (staged / _OBSOLETE).unlink(missing_ok=True)
-        os.fsync(lock)
+        sync_file(lock)
         shutil.rmtree(staged, ignore_errors=True)
     finally:
         posix.close(lock)  # gevent's `os.close` would keep the lock until the program next waits.

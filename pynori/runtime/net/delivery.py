@@ -12,8 +12,8 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
-# Of Linux's `tcp_info`: tcpi_unacked, tcpi_bytes_acked and tcpi_notsent_bytes, which it has had since 4.6.
-_TCP_INFO = struct.Struct("=24xI92xQ16xI")
+from pynori.runtime.system.host import tcp_progress
+
 _LINGER = struct.Struct("ii")
 
 
@@ -26,13 +26,9 @@ class Delivery(NamedTuple):
 def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
     """Return how far the peer has received what was written, or None if the system does not tell."""
     connection_socket = transport.get_extra_info("socket")
-    if connection_socket is None:
+    if connection_socket is None or (progress := tcp_progress(connection_socket)) is None:
         return None
-    try:
-        info = connection_socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-        unacknowledged_count, acknowledged_size, unsent_size = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):
-        return None
+    unacknowledged_count, acknowledged_size, unsent_size = progress
     has_unsent = unsent_size > 0 or transport.get_write_buffer_size() > 0
     return Delivery(acknowledged_size, has_unsent, not has_unsent and unacknowledged_count == 0)
 

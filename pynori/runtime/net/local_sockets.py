@@ -15,9 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pynori.limits import LISTEN_BACKLOG
+from pynori.runtime.system.host import Listener, socket_address
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
-
-PATH_SIZE_MAX = 107  # of a socket's address
 
 
 class FileLock:
@@ -59,7 +58,7 @@ def _close_in_child() -> None:
 os.register_at_fork(after_in_child=_close_in_child)
 
 
-def listen(path: Path) -> socket.socket:
+def listen(path: Path) -> Listener:
     """Listen at a socket that only this user may reach. It replaces one that was left behind. Raises: OSError."""
     if path.is_socket():
         path.unlink()
@@ -67,11 +66,11 @@ def listen(path: Path) -> socket.socket:
         listener.bind(address)
         path.chmod(0o600)  # nobody can connect before it listens
         listener.listen(LISTEN_BACKLOG)
-    return listener
+        return Listener(listener)
 
 
-def accept(listener: socket.socket) -> socket.socket:
-    connection, _ = listener.accept()
+def accept(listener: Listener) -> socket.socket:
+    connection = listener.accept()
     connection.settimeout(None)
     _open.add(connection)
     return connection
@@ -87,20 +86,13 @@ def connect(path: Path, timeout_ms: float) -> socket.socket:
 
 @contextlib.contextmanager
 def _socket_for(path: Path) -> Iterator[tuple[socket.socket, str]]:
-    """Yield a new socket, which is closed if the block raises, and an address for `path`.
-
-    A path that is too long for a socket's address is reached through a descriptor of its folder in /proc.
-    """
-    folder = os.open(path.parent, os.O_PATH)
-    try:
-        with contextlib.ExitStack() as on_error:
-            made = on_error.enter_context(socket.socket(socket.AF_UNIX))
-            made.settimeout(None)  # whatever default the program has set
-            _open.add(made)
-            yield made, str(path) if len(bytes(path)) <= PATH_SIZE_MAX else f"/proc/self/fd/{folder}/{path.name}"
-            on_error.pop_all()
-    finally:
-        os.close(folder)
+    """Yield a new socket, which is closed if the block raises, and an address for `path`."""
+    with socket_address(path) as address, contextlib.ExitStack() as on_error:
+        made = on_error.enter_context(socket.socket(socket.AF_UNIX))
+        made.settimeout(None)  # whatever default the program has set
+        _open.add(made)
+        yield made, address
+        on_error.pop_all()
 
 
 def take_over(connection: socket.socket) -> socket.socket:

@@ -12,60 +12,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import os
 import socket
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
 from pynori.runtime.net.tls import Handshake, Handshakes
+from pynori.runtime.system.host import defer_accepts, port_owner
 
 if TYPE_CHECKING:
     from pynori_core.net import Network
-
-_LISTENING = "0A"  # the state of a listening socket in /proc/net/tcp
-
-
-def port_owner(port: int) -> str | None:
-    """`process 4242 (name)` for the process that listens on `port`, or None when that cannot be seen."""
-    sockets = _listening_sockets(port)
-    if not sockets:
-        return None
-    for process in Path("/proc").iterdir():
-        # Another user's process cannot be looked into, and any may end meanwhile.
-        with contextlib.suppress(OSError):
-            if process.name.isdigit() and any(_is_one_of(sockets, file) for file in (process / "fd").iterdir()):
-                return f"process {process.name} ({(process / 'comm').read_text().strip()})"
-    return None
-
-
-def _is_one_of(sockets: set[str], descriptor: Path) -> bool:
-    try:
-        return os.readlink(descriptor) in sockets
-    except OSError:  # closed since it was listed
-        return False
-
-
-def _listening_sockets(port: int) -> set[str]:
-    """Links such as `socket:[123]` of the sockets that listen on `port`."""
-    links = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        try:
-            lines = Path(table).read_text().splitlines()[1:]
-        except OSError:
-            continue
-        for line in lines:
-            columns = line.split()  # 1: local address and port in hex, 3: state, 9: inode
-            if columns[3] == _LISTENING and int(columns[1].rpartition(":")[2], 16) == port:
-                links.add(f"socket:[{columns[9]}]")
-    return links
-
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
 _ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
@@ -134,7 +95,7 @@ async def listen(
             return replace(address, port=int(server.sockets[0].getsockname()[1])), server
         listening = await _bind(address)
         for bound in listening:
-            bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, handshakes.deferral_s if handshakes else 0)
+            defer_accepts(bound, handshakes.deferral_s if handshakes else 0)
     except OSError as error:
         raise _cannot_listen(address, error) from error
     bound_address = replace(address, port=int(listening[0].getsockname()[1]))

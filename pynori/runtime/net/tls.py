@@ -41,7 +41,7 @@ class Handshakes:
         self.choose_context = choose_context
         self.not_tls = not_tls
         self.failed = 0
-        # The value of TCP_DEFER_ACCEPT. For this long the kernel keeps a connection that has sent nothing, without
+        # The time for `defer_accepts`. For this long the kernel keeps a connection that has sent nothing, without
         # using an open file, so a slow client does not have to be closed to make room.
         self.deferral_s = 0 if budget is None else limits.HANDSHAKE_TIMEOUT_MS // 1_000
         self._budget = budget

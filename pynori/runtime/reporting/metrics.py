@@ -17,6 +17,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from pynori.runtime.reporting.exposition import exposition
+from pynori.runtime.system.host import process_memory
 from pynori.runtime.time.clock import Clock
 
 # Upper bounds in milliseconds; the last bucket, +Inf, is the entry behind them.
@@ -147,8 +148,8 @@ class Metrics(Collector):
         yield CounterMetricFamily(
             "process_cpu_seconds", "User and system CPU time used.", value=usage.ru_utime + usage.ru_stime
         )
-        resident = resident_size_bytes()
-        if resident is not None:
+        resident, _ = process_memory()
+        if resident:
             yield GaugeMetricFamily("process_resident_memory_bytes", "Resident memory.", value=resident)
 
 
@@ -157,12 +158,3 @@ def _cumulated(counts: list[int]) -> Iterator[int]:
     for count in counts:
         total += count
         yield total
-
-
-def resident_size_bytes() -> int | None:
-    """Resident memory of this process, or None where the system does not tell."""
-    try:
-        with open("/proc/self/statm", encoding="ascii") as file:
-            return int(file.read().split()[1]) * resource.getpagesize()
-    except (OSError, ValueError, IndexError):
-        return None

@@ -17,6 +17,7 @@ from typing import Any, ParamSpec, TypeVar
 from pynori import limits
 from pynori.runtime.scheduling import green
 from pynori.runtime.scheduling.waits import run_blocking
+from pynori.runtime.system.host import lower_thread_priority
 
 
 def start(name: str, call: Callable[..., object], *arguments: Any) -> threading.Thread:
@@ -48,8 +49,7 @@ def sleep(ms: float) -> None:
 def stand_back(nice: int) -> None:
     """Permanently lower the priority of the calling thread, and of those that it starts, if the platform allows it."""
     with contextlib.suppress(AttributeError, OSError):
-        serving = os.getpriority(os.PRIO_PROCESS, os.getpid())
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), serving + nice)
+        lower_thread_priority(nice)
 
 
 T = TypeVar("T")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
-import time
-from pathlib import Path
+
+from pynori.runtime.system.host import cpu_time_ms, is_runnable
 
 SAMPLE_MS = 100
 
@@ -25,18 +25,3 @@ def output_within(process: subprocess.Popen[bytes], time_ms: float) -> bytes | N
             if not is_runnable(process.pid):
                 slept_ms += SAMPLE_MS
     return None
-
-
-def cpu_time_ms(process_id: int) -> float:
-    """Return the CPU time of a child that has not been waited for. Raises OSError when there is no such process."""
-    clock_id = ~process_id << 3 | 2  # as clock_getcpuclockid computes it on Linux; Python lacks that function
-    return time.clock_gettime(clock_id) * 1_000
-
-
-def is_runnable(process_id: int) -> bool:
-    """Return whether the main thread of a process runs or waits for the CPU, also under a container's quota."""
-    try:
-        status = Path(f"/proc/{process_id}/stat").read_bytes()
-    except OSError:
-        return False
-    return status.rpartition(b") ")[2].startswith(b"R")

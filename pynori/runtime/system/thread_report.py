@@ -13,27 +13,18 @@ import sys
 import threading
 import time
 import traceback
-from pathlib import Path
 from typing import Any
+
+from pynori.runtime.system import host
 
 _STACKS = "pynori-stacks"
 _STACKS_POLL_S = 0.1
 _STACKS_POLLS_MAX = 30  # a process that is stopped writes nothing
-_STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "stopped", "t": "traced"}
 
 
 def threads_of(process_id: int) -> list[dict[str, Any]]:
     """Describe the threads of a process, those with the most CPU time first. The list is empty if it has ended."""
-    threads = []
-    for folder in Path(f"/proc/{process_id}/task").glob("*"):
-        with contextlib.suppress(OSError, ValueError, IndexError):  # it has ended meanwhile
-            head, _, rest = (folder / "stat").read_text(errors="replace").rpartition(") ")
-            fields = rest.split()  # 0: state, 11: user time, 12: system time
-            threads.append({
-                "Id": int(folder.name), "Name": head.partition("(")[2], "State": _STATES.get(fields[0], fields[0]),
-                "CpuSeconds": (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"),
-                "WaitsIn": _waits_in(folder), "Stack": [],
-            })  # fmt: skip
+    threads = [{**thread, "Stack": []} for thread in host.describe_threads(process_id)]
     return sorted(threads, key=lambda thread: -thread["CpuSeconds"])
 
 
@@ -53,20 +44,13 @@ def own_threads() -> list[dict[str, Any]]:
     return descriptions
 
 
-def _waits_in(folder: Path) -> str | None:
-    """Return the kernel function in which a thread waits, or None if the kernel does not report one."""
-    with contextlib.suppress(OSError):
-        return (folder / "wchan").read_text().removeprefix("0") or None
-    return None
-
-
 # ---- the stacks of a process that hangs
 
 
 def offer_stacks() -> None:
     """Let SIGUSR2 write the stacks of all threads to a file in memory. That needs no event loop, GIL or disk."""
-    with contextlib.suppress(OSError, AttributeError):  # the system has no such files
-        faulthandler.register(signal.SIGUSR2, os.memfd_create(_STACKS))
+    if (descriptor := host.offer_memory_file(_STACKS)) is not None:
+        faulthandler.register(signal.SIGUSR2, descriptor)
 
 
 def stacks_of(process_id: int) -> bytes:
@@ -74,7 +58,7 @@ def stacks_of(process_id: int) -> bytes:
 
     If the process has not called `offer_stacks`, it gets no signal, and the result is empty.
     """
-    if (path := descriptor_of(process_id, f"/memfd:{_STACKS} (deleted)")) is None:
+    if (path := host.find_memory_file(process_id, _STACKS)) is None:
         return b""
     stacks = b""
     with contextlib.suppress(OSError), path.open("rb") as file:
@@ -87,13 +71,3 @@ def stacks_of(process_id: int) -> bytes:
                 break
             stacks += more
     return stacks
-
-
-def descriptor_of(process_id: int, target: str) -> Path | None:
-    """Return the path in /proc through which a process's open file `target` can be opened, or None."""
-    with contextlib.suppress(OSError):
-        for descriptor in Path(f"/proc/{process_id}/fd").iterdir():
-            with contextlib.suppress(OSError):  # it was closed meanwhile
-                if os.readlink(descriptor) == target:
-                    return descriptor
-    return None

@@ -76,11 +76,6 @@ class ManualClock:
         return datetime.fromtimestamp(self._start.timestamp() + self._monotonic_ms / 1_000.0, UTC)
 
 
-def suspended_ms() -> float:
-    """How long the machine has slept since it started. The monotonic clock does not count that."""
-    return (time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)) * 1_000.0
-
-
 def wire_time(moment: datetime) -> str:
     """Format a timestamp as the protocol does, with seven fraction digits: `2026-11-20T21:17:16.2673140Z`."""
     return moment.astimezone(UTC).isoformat(timespec="microseconds")[:26] + "0Z"

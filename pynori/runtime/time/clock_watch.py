@@ -15,7 +15,8 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from pynori import limits
-from pynori.runtime.time.clock import Clock, SystemClock, suspended_ms
+from pynori.runtime.system.host import suspended_ms
+from pynori.runtime.time.clock import Clock, SystemClock
 
 NOT_COMPARED = "the clock has not been compared with those of the other nodes yet"
 

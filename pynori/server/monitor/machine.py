@@ -13,6 +13,7 @@ from pynori_core.storage import DISK_TIME_BOUNDS_MS, disk_times
 from pynori import limits
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.system import resources
+from pynori.runtime.system.host import machine_memory
 from pynori.server.base.service import Service
 
 
@@ -82,7 +83,7 @@ class MachineWatch(Service):
     def _memory_problems(self) -> Iterator[Problem]:
         used_bytes = resources.private_bytes()
         limit_bytes = resources.memory_bytes_max(self._root)
-        available, total = resources.machine_memory(self._root) or (1, 1)
+        available, total = machine_memory(self._root) or (1, 1)
         if used_bytes * 100 >= limit_bytes * limits.MEMORY_ALERT_PERCENT:
             text = f"memory is short: the process uses {used_bytes // limits.MIB} MB of {limit_bytes // limits.MIB} MB"
             yield Problem("memory", text, "Lower Memory.BudgetInMb, or give the process more memory.")

@@ -19,6 +19,7 @@ import msgspec
 import pynori
 from pynori.errors import CannotStart
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.system.host import sync_file
 
 FORMAT = 1
 STRONG_FORMAT = 2  # the same, in a cluster that has had a strong database. Versions before 0.4.0 refuse it.
@@ -76,7 +77,7 @@ class DataDirectory:
         """Raise the format to STRONG_FORMAT. Only one byte changes, which is atomic and needs no free space."""
         with (self.path / "PYNORI").open("r+b", buffering=0) as file:
             file.write(f"format {STRONG_FORMAT}".encode())
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
 
     def write_run_file(self, content: dict[str, Any]) -> None:
         """Write `run.json`, by which tools find the running server."""
@@ -119,7 +120,7 @@ def _check_format(path: Path) -> None:
             file.write(f"format {FORMAT}\ncreated by pynori {pynori.__version__}\n")
             file.flush()
             # Synced before it gets its name: an empty file after a power cut would make the whole folder unreadable.
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         temporary.rename(format_file)
         return
     first_line = "nothing"

@@ -7,8 +7,6 @@ nothing. A counter that the system does not provide is skipped.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,10 +17,9 @@ from prometheus_client.metrics_core import Metric
 from pynori import limits
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.system import host
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
-
-UNTOLD = (OSError, ValueError, IndexError)  # the errors of reading a counter that the system does not provide
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,22 +99,13 @@ class PressureWatch(Service):
     def _read(self) -> dict[Sign, tuple[float, float]]:
         """Return the two counters, numerator and denominator, of each sign that the system provides."""
         counters: dict[Sign, tuple[float, float]] = {}
-        with contextlib.suppress(*UNTOLD):
-            ticks = [int(word) for word in self._words("proc/stat")[1:9]]  # from user to steal
-            counters[STEAL] = ticks[7], sum(ticks)
+        if ticks := host.stolen_ticks(self._root):
+            counters[STEAL] = ticks
         if self._directory is None:
             return counters
-        with contextlib.suppress(*UNTOLD):
-            device_number = self._directory.stat().st_dev
-            folder = f"sys/dev/block/{os.major(device_number)}:{os.minor(device_number)}"
-            words = self._words(f"{folder}/stat")
-            counters[WRITE] = int(words[7]) / 1_000, int(words[4])  # milliseconds of writes, and their number
-            self._device = (self._root / folder).resolve().name
-        for file in ("proc/pressure/io", "sys/fs/cgroup/io.pressure"):  # that of a container wins
-            with contextlib.suppress(*UNTOLD):
-                full_us = int(self._words(file)[9].removeprefix("total="))
-                counters[STALL] = full_us / 1_000, self._clock.monotonic_ms()
+        if writes := host.device_writes(self._directory, self._root):
+            self._device, seconds, count = writes
+            counters[WRITE] = seconds, count
+        if (stalled_ms := host.stalled_ms(self._root)) is not None:
+            counters[STALL] = stalled_ms, self._clock.monotonic_ms()
         return counters
-
-    def _words(self, file: str) -> list[str]:
-        return (self._root / file).read_text().split()

@@ -21,6 +21,7 @@ from pynori.errors import BadRequest, CannotStart, StorageFailed
 from pynori.runtime.files.replacement import REPLACING
 from pynori.runtime.reporting import log
 from pynori.runtime.system.cpu_time import output_within
+from pynori.runtime.system.host import is_within, keep_memory_from_core_dumps
 from pynori.security.key_ring import FILES, KEYS, SYSTEM_KEY, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
 from pynori.security.sodium import install_cipher
@@ -47,8 +48,7 @@ def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | 
 def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
     """Open or create the key ring of a data directory, and make sure that the cluster's state is encrypted."""
     install_cipher()
-    with contextlib.suppress(OSError):
-        Path("/proc/self/coredump_filter").write_text("0")  # a core dump of it or its children holds no memory
+    keep_memory_from_core_dumps()
     path = directory.path / KEYS
     if has_ring(directory.path) or is_encrypted(directory.system):
         ring = KeyRing.read(path, master)
@@ -122,7 +122,7 @@ def _master_key(settings: Settings) -> Key | None:
         raise CannotStart("a master key needs Security.Certificate.Path: without it anyone can read the data over HTTP")
     if program is not None:
         return _output_of(program, settings.master_key_arguments or "", settings.master_key_timeout_seconds)
-    if path is not None and not settings.run_in_memory and path.resolve().is_relative_to(settings.data_dir.resolve()):
+    if path is not None and not settings.run_in_memory and is_within(path.resolve(), settings.data_dir.resolve()):
         raise CannotStart(
             f"Security.MasterKey.Path: {path} is inside the data directory; keep it separate from the data"
         )

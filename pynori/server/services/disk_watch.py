@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import errno
 import functools
-import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -33,6 +32,7 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError, lacks_space
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.system.host import allocate_file
 from pynori.runtime.time.backoff import Backoff
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -254,7 +254,7 @@ class DiskWatch(Service):
         temporary = self._reserve.with_suffix(".new")
         try:
             with temporary.open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, limits.DISK_RESERVE_BYTES)
+                allocate_file(file.fileno(), limits.DISK_RESERVE_BYTES)
             temporary.rename(self._reserve)
         except OSError as error:
             temporary.unlink(missing_ok=True)

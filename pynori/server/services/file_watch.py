@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import tempfile
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +31,7 @@ from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.system.host import sync_data
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -273,7 +273,7 @@ def probe_disk(folder: Path) -> None:
     """
     with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=journal_folder(folder), buffering=0) as file:
         file.write(b"\0")
-        os.fdatasync(file.fileno())
+        sync_data(file.fileno())
 
 
 def _vanished(writers: list[_Writer]) -> list[_Writer]:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pynori.runtime.system.cpu_time import cpu_time_ms, is_runnable
+from pynori.runtime.system.host import cpu_time_ms, is_runnable
 from tests.robustness.damage.judge import FAILURES, Verdict
 from tests.robustness.damage.sample import Files, write_files
 

@@ -12,7 +12,7 @@ import pytest
 from pynori import limits
 from pynori.http.handlers import debug_package
 from pynori.runtime.reporting import log
-from pynori.runtime.system import machine
+from pynori.runtime.system.host import file_system
 from pynori.runtime.threadsafe.ring import Ring
 from pynori.runtime.time.clock import ManualClock
 from pynori.server.monitor.traffic import Traffic
@@ -67,8 +67,8 @@ def test_the_doctor_knows_memory_from_a_disk(tmp_path):
     assert "problem  file system: tmpfs" in output and "clock:" in output and "open files:" in output
     mounts = tmp_path / "mounts"
     mounts.write_text("a / ext4 rw 0 0\nb /my\\040data xfs rw 0 0\nc /my\\040data nfs4 rw,soft 0 0\nd /my zfs rw 0 0\n")
-    assert machine.file_system(Path("/my data/x"), mounts) == ("nfs4", {"rw", "soft"})
-    assert machine.file_system(Path("/my data2"), mounts)[0] == "ext4"
+    assert file_system(Path("/my data/x"), mounts) == ("nfs4", {"rw", "soft"})
+    assert file_system(Path("/my data2"), mounts)[0] == "ext4"
 
 
 def test_a_deadlocked_process_gives_its_stacks(tmp_path, dead_url):

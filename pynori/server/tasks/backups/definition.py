@@ -25,6 +25,7 @@ from pynori.cluster.model.records import is_encrypted
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
 from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.host import is_within
 from pynori.runtime.time.durations import timespan_text
 from pynori.security.keys import Key
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_supported, typed
@@ -286,7 +287,7 @@ class Places:
         path = _real_path(requested if root is None else root / requested)
         if root is not None and not path.is_relative_to(_real_path(root)):
             raise InvalidArgument(f"the folder {text[:200]!r} is outside Backup.LocalRootPath")
-        if not self._settings.run_in_memory and path.is_relative_to(_real_path(self._settings.data_dir)):
+        if not self._settings.run_in_memory and is_within(path, _real_path(self._settings.data_dir)):
             raise InvalidArgument(f"the folder {text[:200]!r} is in the data directory and would be lost with it")
         return path
 
