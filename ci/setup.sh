@@ -1,8 +1,10 @@
 # shellcheck shell=bash
 # The set-up of a checkout, shared by ./run and ci/all: system packages, the virtual environment and the engine's build.
-# PYTHON names the interpreter, and PYNORI_VENV the environment.
+# PYTHON names the interpreter, and PYNORI_VENV the environment. It keeps to what macOS has: bash 3.2 and the BSD tools.
 root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
-venv="$(realpath -ms "${PYNORI_VENV:-$root/.venv}")"
+venv="${PYNORI_VENV:-$root/.venv}"
+[[ "$venv" = /* ]] || venv="$PWD/${venv#./}"
+venv="${venv%/}"
 python="${PYTHON:-python3}"
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 
@@ -24,6 +26,11 @@ missing_for_build() {
 # Installs Debian packages as root. Anyone else gets the command that does it.
 install_packages() {
     [ $# -gt 0 ] || return 0
+    if [ "$(uname)" = Darwin ]; then
+        echo "Some programs are missing. Debian calls them: $*"
+        echo "On macOS, 'xcode-select --install' installs the compiler, and Python comes from python.org or Homebrew."
+        return 1
+    fi
     if [ "$(id -u)" != 0 ] || ! has apt-get; then
         echo "Some system packages are missing. On Debian or Ubuntu, install them with this command, then try again:"
         echo "    sudo sh -c 'apt-get update && apt-get install -y --no-install-recommends $*'"
@@ -68,7 +75,7 @@ set_up() {
     install_packages $missing
     mkdir -p "$venv"
     (
-        flock 9 # a second caller waits for the first
+        "$python" -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)' # a second caller waits for the first
         is_installed && is_built && exit
         touch "$venv/pynori.building" # a source that changes during the build is newer than this
         if is_installed; then

@@ -38,6 +38,12 @@ def test_as_root_run_installs_it_and_stops_when_that_fails(tmp_path: Path) -> No
     assert done.returncode == 100 and "apt-get install -qq --no-install-recommends gcc libc6-dev" in done.stderr
 
 
+def test_on_macos_run_needs_no_gnu_tools_and_names_the_compiler(tmp_path: Path) -> None:
+    missing = dict.fromkeys(("gcc", "realpath", "readlink", "flock", "nproc"), "exit 127")
+    done = run_with(tmp_path, {"uname": "echo Darwin", "apt-get": "echo apt-get >&2", **missing})
+    assert done.returncode == 1 and "xcode-select --install" in done.stderr and "apt-get" not in done.stderr
+
+
 def test_run_names_a_python_that_is_too_old(tmp_path: Path) -> None:
     done = run_with(tmp_path, {"old": '[ "$1" = --version ] && echo Python 3.9.2'}, PYTHON="old")
     assert done.returncode == 1 and "needs Python 3.11 or later, got: Python 3.9.2" in done.stderr
