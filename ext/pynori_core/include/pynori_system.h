@@ -363,7 +363,7 @@ static inline int pyn_socket_set_wait(pyn_socket_set *set, pyn_socket_event *eve
 #define PYN_EVENT_WRITABLE POLLOUT
 #define PYN_EVENT_BROKEN (POLLHUP | POLLERR | POLLNVAL)
 #define PYN_EVENT_HIDES_INPUT 0 /* poll reports what a short read has left. */
-#define PYN_WATCHER_RETRY_MS 10 /* after a lack of memory */
+#define PYN_WATCHER_RETRY_MS 10 /* after a poll has failed */
 
 typedef struct {
     uint32_t events;
@@ -420,10 +420,13 @@ static inline void *pyn_watcher_run(void *argument) {
         struct pollfd *polled = (struct pollfd *)malloc((set->slot_count + 1) * sizeof *polled);
         nfds_t count = polled == NULL ? 0 : pyn_watcher_list(set, polled);
         pthread_mutex_unlock(&set->mutex);
-        int has_results = polled != NULL && poll(polled, count, -1) > 0;
-        if (!has_results) poll(NULL, 0, PYN_WATCHER_RETRY_MS);
+        if (polled == NULL || poll(polled, count, -1) < 0) {
+            /* Memory is short, or the limit of open files was lowered. Spurious reports keep the sockets served. */
+            poll(NULL, 0, PYN_WATCHER_RETRY_MS);
+            for (nfds_t i = 0; i < count; i++) polled[i].revents = polled[i].events;
+        }
         pthread_mutex_lock(&set->mutex);
-        if (has_results) pyn_watcher_note(set, polled, count);
+        if (polled != NULL) pyn_watcher_note(set, polled, count);
         free(polled);
     }
     pthread_mutex_unlock(&set->mutex);
