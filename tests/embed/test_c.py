@@ -184,7 +184,8 @@ def test_the_table_in_the_header_is_the_table_in_the_engine() -> None:
 def test_flags_are_asked_for_by_name() -> None:
     """--include, --cflags and --libs print what they say, and nothing is no question."""
     include = run(sys.executable, "-m", "pynori.embed", "--include").stdout.split()
-    assert f"-I{CORE / 'include'}" in include and all(each.startswith("-I") for each in include)
+    assert CORE / "include" in [Path(flag.removeprefix("-I")).resolve() for flag in include]
+    assert all(each.startswith("-I") for each in include)
     flags = run(sys.executable, "-m", "pynori.embed", "--cflags").stdout.split()
     assert flags[: len(include)] == include and not set("\"'\\ ") & set("".join(flags))
     python = next(each for each in flags if each.startswith("-DPYNORI_PYTHON="))
