@@ -318,6 +318,8 @@ cdef int directory_of(RealDisk* real, const char* name) noexcept nogil:
 
 cdef void set_path(RealDisk* real, const char* path) noexcept nogil:
     cdef char working[4096]
+    while strncmp(path, b"/../", 4) == 0:      # So a folder is bound where descriptors have no paths.
+        path += 3
     strncpy(real.path, path, PATH_MAX_BYTES - 1)
     memset(real.absolute_path, 0, PATH_MAX_BYTES)
     # A directory that is opened through a descriptor must still notice when another one takes its name.
