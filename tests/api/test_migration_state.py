@@ -173,3 +173,10 @@ def test_a_misspelt_collection_gives_a_warning(memory, rows, dry_run):
     with pytest.warns(UserWarning, match="Did you mean 'Rows'") as warnings:
         memory.migrate(migrations, dry_run=dry_run)
     assert [warning.filename for warning in warnings] == [__file__]
+
+
+@pytest.mark.parametrize("guess", ["Person", "Persons"])
+def test_a_wrong_plural_gives_a_warning(memory, guess):
+    memory.collection("People").put({"key": 1})
+    with pytest.warns(UserWarning, match="Did you mean 'People'"):
+        memory.migrate([Migration("rename", guess, Rename("key", "name"))])

@@ -16,7 +16,7 @@ from pynori.api.migrations.history import Record, is_renamed, read_history, reco
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.runner import Runner
-from pynori.api.names import folded
+from pynori.api.names import folded, plural
 from pynori.errors import InvalidArgument, PynoriError
 
 _CALLER_LEVEL: Final = 5  # of the program's frame, for a warning
@@ -116,7 +116,9 @@ def _warn_of_misspelling(database: Connected, report: MigrationReport) -> None:
     with suppress(PynoriError):  # A restricted token may not list the collections.
         names = {folded(name): name for name in database.backend.collections() if not name.startswith("@")}
     wanted = folded(report.collection)
-    if wanted not in names and (near := difflib.get_close_matches(wanted, names, 1, _SIMILARITY_MIN)):
+    plurals = (folded(plural(noun)) for noun in (report.collection, report.collection.removesuffix("s")))
+    near = [name for name in plurals if name in names] or difflib.get_close_matches(wanted, names, 1, _SIMILARITY_MIN)
+    if wanted not in names and near:
         message = (
             f"the migration '{report.name}' has found no collection '{report.collection}'. "
             f"Did you mean '{names[near[0]]}'?"
