@@ -342,21 +342,21 @@ class ClassModel(Model[T]):
                 self._reads_whole = None  # it may forbid unknown fields
             else:
                 if type(loaded) is self._reads_whole:
-                    if self._id is None or getattr(loaded, self._id.attribute, None) == stored.id:
+                    if self._id is None:
                         return loaded
                     if not self._id_is_text:
-                        return self._check_key(loaded, stored.id)
+                        warn_if_misplaced(self._id, loaded, stored)
+                        return loaded
+                    if getattr(loaded, self._id.attribute, None) == stored.id:
+                        return loaded
         members = members_of(stored.json)
         members.pop(METADATA, None)
-        if stored.id and self._id is not None and self._id_is_text:
-            warn_if_hidden(self._id, members.get(self._id.name), stored.id)
         loaded = self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
-        return self._check_key(loaded, stored.id)
-
-    def _check_key(self, value: T, id: str) -> T:
-        if id and self._id is not None and not self._id_is_text:
-            warn_if_misplaced(self._id, self.fixed_key_of(value), id)
-        return value
+        if self._id is not None and self._id_is_text:
+            warn_if_hidden(self._id, members.get(self._id.name), stored)
+        elif self._id is not None:
+            warn_if_misplaced(self._id, loaded, stored)
+        return loaded
 
     def current(self, members: Members) -> Members:
         return self._form.of_members(members)

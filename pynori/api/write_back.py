@@ -67,7 +67,8 @@ def put_table(
         rows: Iterator[Row] = stream
         if columns is not None:
             rows = check_own_ids(documents, rows) if id == "id" else rows
-            rows = _select(rows, list(columns) if id is None else [id, *columns], _other_names(documents))
+            other_names = {} if id is None else _other_names(documents)
+            rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
         if id is None:
             new_rows = NewRows(documents.model.kind, table)
             values = map(new_rows.restore, rows) if new_rows.is_needed else rows
@@ -89,14 +90,20 @@ def _is_materialized(table: Any) -> bool:
 def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
     """Return all names of each renamed field, by any of them."""
     fields = (field for base in documents.model.shapes for shape in base.family() for field in shape.renamed)
-    return {name: field.read_names for field in fields for name in field.read_names}
+    return {name: field.read_names for field in fields if field.has_history for name in field.read_names}
 
 
 def _select(rows: Iterable[Row], columns: list[str], other_names: dict[str, tuple[str, ...]]) -> Iterator[Row]:
     """Yield some cells of each row. A null is padding, and left out, if another name of its field has a value."""
 
     def is_padding(row: Row, name: str) -> bool:
-        return any(row.get(other) is not None for other in other_names.get(name, ()))
+        filled = [other for other in other_names.get(name, ()) if row.get(other) is not None]
+        if filled:
+            warn_caller(
+                f"a null in '{name}' is not written where '{filled[0]}', another name of that field, has a value. "
+                f"To write it, drop the column '{filled[0]}'."
+            )
+        return bool(filled)
 
     for row in rows:
         try:

@@ -31,7 +31,7 @@ def test_a_field_cannot_be_renamed_to_the_id(memory):
     assert memory.collection(Kit)[1] == Kit("kits/1", Renamed("TEA"))
 
 
-@pytest.mark.parametrize("stored", ["TEA", 2])
+@pytest.mark.parametrize("stored", ["TEA", 2, "INV/2024/7"])
 def test_a_read_warns_of_a_value_that_the_id_hides(db, stored):
     db.put("spares/12", {"id": stored})
     with pytest.warns(RuntimeWarning, match="that is not its id"):
@@ -61,10 +61,13 @@ def test_an_archived_copy_does_not_expire_with_its_original(db):
     def archive(cart, step):
         step.put("archives/1", cart)
         step.put("carts/2", cart)
+        cart.metadata["@expires"] = "2999-01-01T00:00:00Z"
+        step.put("archives/2", cart)
 
     db.collection("Carts").put({"total": 1}, id=1, ttl=3_600)
     db.migrate([Migration("archive", "Carts", archive)])
     assert ["@expires" in db.get(id).metadata for id in ("carts/1", "carts/2", "archives/1")] == [True, True, False]
+    assert db.get("archives/2").metadata["@expires"].startswith("2999")
 
 
 def test_a_read_warns_of_a_number_that_leads_to_another_document(db):
@@ -112,7 +115,8 @@ def test_the_padding_of_a_named_column_erases_nothing(db, column, towns):
     frame = rows.where().all().to_pandas()
     frame[column] = frame[column].str.upper()
     locations = db.collection(Location)
-    locations.put_many(frame, id="id", columns=[column])
+    with pytest.warns(RuntimeWarning, match="is not written"):
+        locations.put_many(frame, id="id", columns=[column])
     assert [locations[key].town for key in keys] == towns
 
 

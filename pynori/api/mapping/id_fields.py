@@ -1,4 +1,4 @@
-"""The field of a class that stands for the id of its document. **Invariant:** it hides no other value in silence."""
+"""The field of a class that stands for the id of its document. A read warns if the two disagree."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import msgspec
 from pynori.api.document import decode
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.names import folded
+from pynori.api.records import Stored, metadata_of
 from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -29,28 +30,39 @@ def find_id_field(shape: Shape) -> FieldShape | None:
     return field
 
 
-def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, id: str) -> None:
+def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, stored: Stored) -> None:
     """Warn if the stored JSON of a string id field has a value that the document's id does not show.
 
-    The id of another document is not such a value, since a copy has that of its original.
+    Another id with the same prefix is not such a value, since a copy has that of its original.
     """
     value: object = None if text is None else decode(text)
-    if value in (None, "", id) or "/" in str(value) or _is_key_of(id, value):
+    if value in (None, "", stored.id) or not _differs(stored, str(value)):
         return
-    warn_caller(
-        f"a document has a property '{field.name}' that is not its id. The class gets the id in its place, and a put "
-        "overwrites the property. To keep it, give it another name with a migration."
-    )
+    if not folded(str(value)).startswith(folded(stored.id.partition("/")[0]) + "/"):
+        warn_caller(
+            f"a document has a property '{field.name}' that is not its id. The class gets the id in its place, and a "
+            "put overwrites the property. To keep it, give it another name with a migration."
+        )
 
 
-def warn_if_misplaced(field: FieldShape, key: object, id: str) -> None:
-    """Warn if the number or UUID in an id field leads to another document than the one from which it was read."""
-    if type(key) in (int, UUID) and not id.endswith(f"/{key}") and not _is_key_of(id, key):
+def warn_if_misplaced(field: FieldShape, value: object, stored: Stored) -> None:
+    """Warn if the number or UUID in an object's id field leads to another document than the one that was read."""
+    key = getattr(value, field.attribute, None)
+    if type(key) is UUID:
+        text = msgspec.to_builtins(key)  # It is several times as fast as str().
+    elif type(key) is int:
+        text = str(key)
+    else:
+        return
+    if stored.id.rpartition("/")[2] != text and _differs(stored, text):
         warn_caller(
             f"the field '{field.attribute}' of an object does not match the id of its document, so a put would replace "
             "another document. Use update(), or correct the field or the id with a migration."
         )
 
 
-def _is_key_of(id: str, key: object) -> bool:
-    return folded(id.rpartition("/")[2]) == folded(str(key))
+def _differs(stored: Stored, key: str) -> bool:
+    """Return whether a whole document has another short key."""
+    if not stored.id or folded(stored.id.rpartition("/")[2]) == folded(key):
+        return False
+    return not metadata_of(stored.json).is_projection

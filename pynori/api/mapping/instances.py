@@ -77,8 +77,9 @@ def _parts_of(value: Any, written: Any) -> Iterator[_Part]:
         if isinstance(value, SEQUENCES) and len(value) == len(written):
             yield from map(_Part, range(len(written)), value)
     elif isinstance(value, Mapping):
-        if all(str(key) in written for key in value):
-            yield from (_Part(str(key), part) for key, part in value.items())
+        names = [key if isinstance(key, str) else str(key) for key in value]
+        if all(name in written for name in names):
+            yield from map(_Part, names, value.values())
         elif len(value) == len(written) and type(value) is not OrderedDict:  # The libraries order that differently.
             yield from map(_Part, list(written), value.values())
     elif (shape := find_shape(value)) is not None:

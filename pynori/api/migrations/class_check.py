@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pynori.api.document import members_of
+from pynori.api.document import Document, members_of
 from pynori.api.documents import Documents
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.errors import DocumentDoesNotFit
@@ -18,7 +18,8 @@ def check_results(documents: Documents[Any], versions: list[tuple[Stored, Receiv
     is a document that did fit before. The other lacks a required field that the function has added to another document,
     which became valid by that.
     """
-    if any(documents.model.is_foreign(before) for before, _ in versions):
+    foreign = ((before, after) for before, after in versions if documents.model.is_foreign(before))
+    if any(Document.of(before) != Document.of(after) for before, after in foreign):
         warn_caller(
             f"the migration also changes the documents of other classes in '{documents.name}'. "
             'To leave those alone, test document.get("@class") in its function.'

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.api.document import METADATA, Document, body_of
+from pynori.api.document import METADATA, Document, body_of, own_metadata
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
@@ -78,10 +78,11 @@ class MigrationStep:
         is_described = folded(collection) == folded(model.collection or "")
         mark = mark_member(value) if needs_mark or (not is_described and always_needs_mark(type(value))) else {}
         writer = self._workspace.mark_writer
+        inherits_expiry = self._inherits_expiry(value, collection)
 
         def encode() -> bytes:
             members = {**mark, **model.members(writer.prepare_mapping(value) if model is DICTS else value)}
-            if _is_from_other_collection(value, collection):
+            if inherits_expiry:
                 members[METADATA].pop("@expires", None)
             model.note_id(None, members, copy.id)
             return body_of(members, collection)
@@ -91,6 +92,13 @@ class MigrationStep:
         _place(put.document, copy, collection)
         self._workspace.puts.add(put)
         return copy.id
+
+    def _inherits_expiry(self, value: object, collection: str) -> bool:
+        """Return whether a value is a document of another collection that still has its stored expiry time."""
+        if not isinstance(value, Document) or not value.id or folded(value.collection) == folded(collection):
+            return False
+        stored = self._workspace.read(folded(value.id)) if "@expires" in value.metadata else None
+        return stored is not None and own_metadata(stored.json).get("@expires") == value.metadata["@expires"]
 
     def delete(self, id: str) -> None:
         """Delete a document, if it exists, with its attachments, counters and time series."""
@@ -157,10 +165,6 @@ class MigrationStep:
             copy = self._copy_of(self._workspace.source.generate_id(id))
             if copy.document is None:
                 return copy
-
-
-def _is_from_other_collection(value: object, collection: str) -> bool:
-    return isinstance(value, Document) and bool(value.collection) and folded(value.collection) != folded(collection)
 
 
 def _validate_collection(collection: object, id: str) -> str:
