@@ -40,6 +40,7 @@ from pynori.api.document import (
 )
 from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
+from pynori.api.mapping.defaults import set_defaults
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.id_fields import find_id_field, warn_if_hidden, warn_if_misplaced
@@ -519,6 +520,7 @@ class ClassModel(Model[T]):
                 raise
             read_value = self._build_object(members, "new")  # stands for the id that it will get
         if not is_instance and self._classes:  # Store the object that the mapping was read as.
+            set_defaults(read_value)
             return self.members(read_value) | metadata
         if loss := loss_of(value, read_value, self.kind, converts=not is_instance, skipped=self.id_attribute):
             raise self._loss_error(loss)

@@ -125,3 +125,11 @@ def test_a_migration_through_one_class_warns_when_it_changes_another(memory):
     memory.collection(coin | voucher, "Rows").put_many([coin(1), voucher(2)])
     with pytest.warns(RuntimeWarning, match="documents of other classes"):
         memory.collection(coin, "Rows").migrate(lambda row: row.update(amount=0), name="reset")
+
+
+def test_a_dict_stores_the_defaults_that_an_instance_would(db):
+    line = make_dataclass("Line", [("units", int, 1)], frozen=True)
+    order = make_dataclass("Order", [("lines", list[line]), ("language", str, "en")])
+    orders = db.collection(order)
+    keys = [orders.put(order([line()])), orders.put({"lines": [{}]}), *orders.put_many([{"lines": [{}]}])]
+    assert [db.get(key) for key in keys] == [{"lines": [{"units": 1}], "language": "en"}] * 3
