@@ -133,3 +133,9 @@ def test_a_dict_stores_the_defaults_that_an_instance_would(db):
     orders = db.collection(order)
     keys = [orders.put(order([line()])), orders.put({"lines": [{}]}), *orders.put_many([{"lines": [{}]}])]
     assert [db.get(key) for key in keys] == [{"lines": [{"units": 1}], "language": "en"}] * 3
+
+
+@pytest.mark.parametrize(("kind", "default"), [(str, None), (float, float("inf")), (object, object())])
+def test_a_default_that_cannot_be_stored_is_left_out(memory, kind, default):
+    rows = memory.collection(make_dataclass("Row", [("number", int), ("other", kind, default)]))
+    assert memory.get(rows.put({"number": 1})) == {"number": 1}
