@@ -4,6 +4,9 @@ The *topology* is the list of a database's nodes, which any of them can supply. 
 that the program has given, and then at those that an earlier run has stored in a cache file. A program can thus start
 while all the nodes that it names are down. If the database does not exist and the options allow it, `Discovery` creates
 it.
+
+Addresses are reused, and an unrelated cluster can have a database of the same name. So every request names the cluster
+that it is meant for, and only the given addresses, all together, can lead a program to another one.
 """
 
 from __future__ import annotations
@@ -37,6 +40,7 @@ from pynori.runtime.net.address import SERVER, Address, parse_database_address
 from pynori.runtime.net.sockets import ClientTls
 
 _NOT_ALLOWED = (Forbidden.status, Unauthenticated.status, TooManyFailures.status)
+_CLUSTER_SUFFIX = ".cluster"  # of the file with the id, which stands beside the one with the addresses
 
 
 class Instance(msgspec.Struct, rename="pascal"):
@@ -53,6 +57,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     consistency: str = ""
     has_strong_shards: bool = False
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
+    cluster_id: str = ""  # A node of version 0.3.0 does not tell it.
 
     @property
     def is_strong(self) -> bool:
@@ -91,6 +96,7 @@ class Discovery:
         self._cache = _cache_file(given, name, options)
         # The addresses that have accepted a request of `first`, but have not responded in time.
         self._slow_addresses: list[Address] = []
+        self.cluster_id = ""  # of the topology that the router follows; empty until a node has told it
         self.tls = tls_for(given[0], options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
@@ -120,7 +126,7 @@ class Discovery:
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
                 break
-            node = Node(address, self.tls)
+            node = Node(address, self.tls, "" if address in self._given else self._cached_cluster_id())
             try:
                 return self._ask_first(node, timeout_ms)
             except NoAnswer as error:
@@ -167,19 +173,28 @@ class Discovery:
     def again(self, silent: set[str]) -> Topology | None:
         """Ask the given addresses other than `silent` for the topology, after all known nodes have failed.
 
-        Return None if none of them supplies it.
+        The result is of the present cluster, unless all given addresses lead to one other. It is None if they
+        supply neither.
         """
-        for address in (each for each in self._given if str(each) not in silent):
+        others: list[Topology] = []
+        for address in self._given:
+            if str(address) in silent:
+                continue
             with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
-                return self.ask(Node(address, self.tls))
-        return None
+                topology = self.ask(Node(address, self.tls))
+                if not self.cluster_id or topology.cluster_id in (self.cluster_id, ""):
+                    return topology
+                others.append(topology)
+        is_replaced = len(others) == len(self._given) and len({other.cluster_id for other in others}) == 1
+        return others[0] if is_replaced else None
 
     def ask(self, node: Node) -> Topology:
         """Ask one node for the topology, with a short timeout. Raises NoAnswer, DatabaseDoesNotExist or Forbidden."""
         return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
 
     def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
-        reply = node.send(Call("GET", with_query("/topology", name=self._name, shards="true")), timeout_ms)
+        path = with_query("/topology", name=self._name, shards="true", cluster="true")
+        reply = node.send(Call("GET", path), timeout_ms)
         if "database-missing" in reply.fields:
             raise DatabaseDoesNotExist(self._name)
         if reply.status in _NOT_ALLOWED and (self.tls is not None or CODE_FIELD.lower() in reply.fields):
@@ -196,7 +211,6 @@ class Discovery:
             raise NoAnswer(f"{node.url} returned no topology: {reply.error()}", False) from None
         if not addresses:
             raise NoAnswer(f"{node.url} lists no node for the database", False)
-        self._remember(addresses)
         return topology
 
     def _create(self, node: Node) -> None:
@@ -222,21 +236,35 @@ class Discovery:
             return [Address.parse(line) for line in self._cache.read_text().split()] if self._cache else []
         return []
 
-    def _remember(self, addresses: list[Address]) -> None:
-        """Store the addresses of the nodes in the cache file, unless the program names them all.
+    def _cached_cluster_id(self) -> str:
+        with contextlib.suppress(OSError, ValueError):
+            text = self._cache.with_suffix(_CLUSTER_SUFFIX).read_text("ascii") if self._cache else ""
+            return text if text.isprintable() else ""
+        return ""
 
-        Errors are ignored, because the client works without the file.
+    def remember(self, topology: Topology) -> None:
+        """Store the addresses of the nodes and the id of their cluster, unless the program names them all.
+
+        Errors are ignored, because the client works without the files.
         """
-        if self._cache is None or addresses == self._cached():
+        addresses = [Address.parse(instance.url) for instance in topology.nodes]
+        if self._cache is None or (addresses == self._cached() and self.cluster_id == self._cached_cluster_id()):
             return
+        cluster_file = self._cache.with_suffix(_CLUSTER_SUFFIX)
         with contextlib.suppress(OSError):
             if set(addresses) <= set(self._given):
                 self._cache.unlink()
+                cluster_file.unlink()
                 return
             self._cache.parent.mkdir(0o700, parents=True, exist_ok=True)
-            with tempfile.NamedTemporaryFile("w", dir=self._cache.parent, delete=False) as file:
-                file.write("".join(f"{address}\n" for address in addresses))
-            os.replace(file.name, self._cache)
+            _replace_file(cluster_file, self.cluster_id)
+            _replace_file(self._cache, "".join(f"{address}\n" for address in addresses))
+
+
+def _replace_file(path: Path, text: str) -> None:
+    with tempfile.NamedTemporaryFile("w", dir=path.parent, delete=False) as file:
+        file.write(text)
+    os.replace(file.name, path)
 
 
 def tls_for(address: Address, options: Options) -> ClientTls | None:

@@ -19,7 +19,7 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import idle_work
 from pynori.api.cancellation import current_cancellation
-from pynori.documents.wire import LITERAL_IDS_FIELD, Counts
+from pynori.documents.wire import CLUSTER_FIELD, LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
@@ -103,8 +103,10 @@ class NoAnswer(Exception):
 class Node:
     """A server node with its idle connections. Any thread may send requests to it."""
 
-    def __init__(self, address: Address, tls: ClientTls | None = None) -> None:
+    def __init__(self, address: Address, tls: ClientTls | None = None, cluster_id: str = "") -> None:
         self.url = str(address)
+        self.cluster_id = cluster_id  # A server of another cluster refuses the requests. "": none does.
+        self.lacks_database = False  # by its last response
         self.has_failed = False
         self.is_member = True  # it is a full member of the database's group
         self.answer_ms = 0.0  # the moving average of the probes' response times
@@ -129,8 +131,11 @@ class Node:
         With `is_watched`, the wait ends early if the node is frozen.
         """
         fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED}
+        if self.cluster_id:
+            fields[CLUSTER_FIELD] = self.cluster_id
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
+        self.lacks_database = False
         connection = self._connection(timeout_ms)
         wait_ms = timeout_ms + call.more_ms
         try:
@@ -145,6 +150,7 @@ class Node:
                 message = f"{self.url} did not respond: {str(error) or type(error).__name__}"
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
+        self.lacks_database = "database-missing" in reply.fields
         if call.streams and reply.status == 200:
             reply.pieces = self._pieces(connection)
             next(reply.pieces)  # Start the generator, so that closing it will release the connection.

@@ -278,18 +278,21 @@ class Router:
         with self._lock:
             if topology.etag < self._strong_etag:
                 return
+            self._discovery.cluster_id = topology.cluster_id or self._discovery.cluster_id
             known_nodes = {node.url: node for node in self.nodes}
             nodes = []
             for listed_node in topology.nodes:
                 address = Address.parse(listed_node.url)
                 nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
+                nodes[-1].cluster_id = self._discovery.cluster_id
             self.nodes, self._topology_etag = nodes, topology.etag
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong or topology.has_strong_shards
             self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
+        self._discovery.remember(topology)
 
     def _configure(self, node: Node) -> None:
         """Fetch the client configuration from a node, and adopt its setting for the balancing of reads."""
@@ -328,6 +331,7 @@ class Router:
         """Yield each node once, best first, including those that a new topology adds meanwhile."""
         self._used_ms = _now_ms()
         nodes = self.nodes
+        cluster_id = self._discovery.cluster_id
         if len(nodes) > 1:
             self._return_to_preferred()
         tried: set[str] = set()
@@ -343,8 +347,13 @@ class Router:
             ):
                 tried.add(node.url)
                 yield node
-            if not is_last_round and (topology := self._discovery.again(tried)) is not None:
+            if is_last_round:
+                return
+            silent = tried - {node.url for node in self.nodes if node.lacks_database}
+            if (topology := self._discovery.again(silent)) is not None:
                 self._follow(topology)
+            if cluster_id and self._discovery.cluster_id != cluster_id:
+                tried.clear()
 
     def _return_to_preferred(self) -> None:
         """Now and then, wait briefly for the preferred node to get what this client has written to another node.

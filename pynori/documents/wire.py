@@ -25,6 +25,8 @@ PREFERRED_FIELD = "Pynori-Preferred-Instance"
 KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
 # If a query has this header field, so has its response, with a value that is equal for queries of the same documents.
 STAMP_FIELD = "Pynori-Snapshot-Stamp"
+# The id of the cluster that a request is meant for. A node of another cluster acts as if it lacked the database.
+CLUSTER_FIELD = "Pynori-Cluster"
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 # A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
 CHECKED_MODE = "ClusterWideChecked"

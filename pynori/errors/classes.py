@@ -439,8 +439,9 @@ class DatabaseDoesNotExist(Unavailable):
     wire_name = RAVEN + "Database.DatabaseDoesNotExistException"
     code = "database_does_not_exist"
 
-    def __init__(self, name: str) -> None:
-        super().__init__(f"Database '{name}' was not found")
+    def __init__(self, name: str, reason: str = "") -> None:
+        message = f"Database '{name}' was not found"
+        super().__init__(f"{message}: {reason}" if reason else message)
         self.name = name
 
     def headers(self) -> dict[str, str]:

@@ -13,7 +13,7 @@ class Relay:
         self.on_loss = lambda: None
 
     async def start(self, port: int) -> None:
-        self._port = port
+        self.port = port
         self.server = await asyncio.start_server(self._connected, "127.0.0.1", 0)
         self.url = f"http://127.0.0.1:{self.server.sockets[0].getsockname()[1]}"
 
@@ -42,7 +42,7 @@ class Relay:
                     node_writer.write(data)
 
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.closing(writer):
-            node_reader, node_writer = await asyncio.open_connection("127.0.0.1", self._port)
+            node_reader, node_writer = await asyncio.open_connection("127.0.0.1", self.port)
             asking = asyncio.create_task(to_node())
             while (data := await node_reader.read(65_536)) and not await loses("answer"):
                 if line:

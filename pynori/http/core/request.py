@@ -45,7 +45,7 @@ from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.cluster.model.strong import is_strong
 from pynori.cluster.model.topology_etags import DIGITS_WITH_MODE, parse_strong
 from pynori.documents.database import Database
-from pynori.documents.wire import LITERAL_IDS_FIELD
+from pynori.documents.wire import CLUSTER_FIELD, LITERAL_IDS_FIELD
 from pynori.errors import (
     BadRequest,
     DatabaseDisabled,
@@ -99,6 +99,7 @@ StrongRule = Callable[["Request", StrongInstance, Handler], Reply]
 REQUEST_ID = "raft-request-id"  # the query key with the client's id for a change, by which a retry is recognized
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
 TOPOLOGY_ETAG = b"topology-etag"
+CLUSTER = CLUSTER_FIELD.lower().encode()
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
@@ -180,6 +181,8 @@ class Route:
                 return line.follow(partial(self.call, request, is_admitted=True))
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
+        if CLUSTER in request.fields:
+            _refuse_other_cluster(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
@@ -347,6 +350,15 @@ class Route:
         if (request.caller.thumbprint or request.caller.token_id) and is_cross_site(request.fields, self.path):
             request.refuse("cross-site requests are not allowed, and 'Origin' or 'Sec-Fetch-Site' names another site")
         request.require(self.permission)
+
+
+def _refuse_other_cluster(request: Request) -> None:
+    """Raise DatabaseDoesNotExist if a request is meant for a database of another cluster."""
+    if request.fields[CLUSTER] == request.listener.server.state.topology_id.encode():
+        return
+    name = request.text("name") if request.route.path == "/topology" else request.database_name
+    if name:
+        raise DatabaseDoesNotExist(name, "this address now belongs to another cluster than the client's")
 
 
 def _is_client_ahead(request: Request) -> bool:

@@ -62,12 +62,13 @@ def database(request: Request) -> Response:
     state = request.server.state
     if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
+    cluster_id = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
     if (shard_map := state.sharded.get(name)) is not None:
-        topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards"))
+        topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
         return json_response({**topology, "HasStrongShards": True} if shard_map.is_strong else topology)
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
-    topology = state.shapes.database_topology(name, request.base_url(), request.node_urls())
+    topology = state.shapes.database_topology(name, request.base_url(), request.node_urls()) | cluster_id
     if strong.is_strong(state.records.shared(name)):
         topology["Consistency"] = strong.STRONG
         _put_leader_first(request, name, topology["Nodes"])
