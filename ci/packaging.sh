@@ -50,7 +50,8 @@ wheel_for() { echo "$root/dist/pynori-$version-cp${1/./}-cp${1/./}-$platform.whl
 
 build_source_package() {
     [ -x "$tools/pip" ] || python3 -m venv "$kept/tools"
-    pip_install "$kept/tools" auditwheel build patchelf twine Cython setuptools
+    # This pip runs under each interpreter, and the one that comes with an old Python fails under a new one.
+    pip_install "$kept/tools" pip auditwheel build patchelf twine Cython setuptools
     quietly "$tools/python" -m build --sdist --no-isolation --outdir "$root/dist" source
 }
 
