@@ -18,6 +18,7 @@ from pynori.api.cells import (
     Path,
     Row,
     StoredLeaves,
+    exact_value,
     is_same_cell,
     json_of,
     merge_cell,
@@ -91,9 +92,13 @@ class RowTarget:
         path = self._resolve(column)
         return (column,) if path != (column,) and column in self._shown else path
 
-    def for_version(self, stored: Stored) -> RowTarget:
-        """Return another version of the document as a row of the same table."""
-        return RowTarget(self._model, stored, self._types, self._resolve)
+    def for_version(self, text: bytes) -> RowTarget:
+        """Return another version of the document, given as JSON, as a row of the same table."""
+        return RowTarget(self._model, ReceivedDocument.written(self.stored, text), self._types, self._resolve)
+
+    def agrees_with(self, text: bytes, column: str) -> bool:
+        """Return whether another version of the document, given as JSON, has the same value in a column."""
+        return exact_value(self.for_version(text).text_of(column)) == exact_value(self.text_of(column))
 
     def changes_for(self, row: Row) -> Row:
         """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 from typing import Any
 
 from pynori.api.bulk import key_in
@@ -15,15 +16,31 @@ from pynori.errors import InvalidArgument
 from pynori.rql import parse
 from pynori.rql.format import format_expression
 
-WrittenColumns = dict[str, set[str]]  # by the folded id of a document
-_written: dict[int, WrittenColumns] = {}  # by the identity of an original, since tables are not hashable
+# By the folded id of a document and then by column: the JSON of the version with which that cell was written.
+WrittenCells = dict[str, dict[str, bytes]]
 
 
-def written_from(original: Any) -> WrittenColumns:
-    """Return the record of the cells that may have been written with an original. It lives as long as that does."""
-    if id(original) not in _written:
-        weakref.finalize(original, _written.pop, id(original), None)
-    return _written.setdefault(id(original), {})
+@dataclass(slots=True)
+class WriteRecord:
+    """The cells that were written with one original."""
+
+    confirmed: WrittenCells = field(default_factory=dict)
+    unconfirmed: WrittenCells = field(default_factory=dict)  # of the transactions whose outcome is unknown
+
+    def add(self, cells: WrittenCells, *, is_confirmed: bool) -> None:
+        record = self.confirmed if is_confirmed else self.unconfirmed
+        for name, versions in cells.items():
+            record.setdefault(name, {}).update(versions)
+
+
+_records: dict[int, WriteRecord] = {}  # by the identity of an original, since tables are not hashable
+
+
+def record_of(original: Any) -> WriteRecord:
+    """Return the record of what was written with an original. It lives as long as that does."""
+    if id(original) not in _records:
+        weakref.finalize(original, _records.pop, id(original), None)
+    return _records.setdefault(id(original), WriteRecord())
 
 
 def check_own_id(documents: Documents[Any], column: str, key: Key, row: Row) -> None:

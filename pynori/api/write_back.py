@@ -1,10 +1,11 @@
 """Writes some cells of a table into their documents: those of named columns, or those that were edited.
 
-With the table as it was read, the *original*, this is a three-way merge. A cell is *edited* if it differs from that of
-the original. The stored document plays no part in that decision.
+With the table as it was read, the *original*, this is a compare-and-set of each cell. The original *knows* a value for
+each cell: the one that it read, or the last one that was written with it. A cell is *edited* if it differs from that
+value. The stored document plays no part in that decision.
 
-**Invariant:** an edited cell replaces only the value that was read. Each write expects the version of the document with
-which that was checked, and is computed again if there is a newer one.
+**Invariant:** an edited cell replaces only the known value. Each write expects the version of the document with which
+that was checked, and is computed again if there is a newer one.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cache, cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -20,7 +21,7 @@ from pynori import limits
 from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
 from pynori.api.bulk import BulkPut, Chunk, key_in
-from pynori.api.cells import ColumnTypes, Path, Row, exact_value, is_json, is_same_cell, merge_cell, values_at
+from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
 from pynori.api.column_paths import Names, current_names, with_value_at
 from pynori.api.columns import json_text
 from pynori.api.copied_cells import CopiedCells
@@ -34,19 +35,17 @@ from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
 from pynori.api.row_identity import (
-    WrittenColumns,
+    WriteRecord,
+    WrittenCells,
     aliased_columns,
     check_own_id,
     check_own_ids,
+    record_of,
     refuse_duplicates,
-    written_from,
 )
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
-
-if TYPE_CHECKING:
-    from pynori.api.records import Stored
 
 
 def put_table(
@@ -134,7 +133,7 @@ class Original:
         for key, row in zip(self._keys, rows, strict=True):
             check_own_id(documents, column, key, row)
         self.aliases = aliased_columns(table._rql) if isinstance(table, Results) and table._rql else set()
-        self.written = written_from(table)
+        self.record = record_of(table)
         names = list(map(_name_of, self._keys))
         self._rows = dict(zip(names, rows, strict=True))
         self._texts = dict(zip(names, table.texts(), strict=True)) if isinstance(table, Results) else {}
@@ -164,14 +163,11 @@ class Original:
             if pairs and all(is_same_cell(row.get(name), read.get(source)) for row, read in pairs)
         }
 
-    def is_unchanged(self, key: Key, name: str, target: RowTarget) -> bool:
+    def is_as_read(self, key: Key, name: str, target: RowTarget) -> bool:
         """Return whether a document still has the value that was read in a column."""
         text = self._texts.get(_name_of(key))
         if text is not None and not (metadata := metadata_of(text)).is_projection:
-            if metadata.change_vector == target.stored.change_vector:
-                return True
-            read = target.for_version(ReceivedDocument.of(text, metadata))
-            return exact_value(read.text_of(name)) == exact_value(target.text_of(name))
+            return metadata.change_vector == target.stored.change_vector or target.agrees_with(text, name)
         return not target.changes_for({name: (self.row_of(key) or {}).get(name)})
 
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
@@ -238,7 +234,8 @@ class WriteBack(BulkPut):
         super().__init__(documents, column, None, rows, reads_ahead=False)
         self._id_column = column
         self._original = types if isinstance(types, Original) else None
-        self._planned_columns: WrittenColumns = {}  # of the next transaction
+        self._record = WriteRecord() if self._original is None else self._original.record
+        self._planned: WrittenCells = {}  # of the next transaction
         self._overwrite = overwrite
         self._types = types
         self._new_rows = NewRows(documents.model.kind)
@@ -279,8 +276,7 @@ class WriteBack(BulkPut):
             transaction, ids = self._plan_rows(rows)
             stored_count = len(self.ids)
             try:
-                if transaction.commands:
-                    self._commit(transaction, ())
+                self._commit_planned(transaction)
             except ConcurrencyError:
                 # Among many documents, a busy writer would always have changed one.
                 self._rows_max = max(1, len(ids) // 2)
@@ -292,12 +288,23 @@ class WriteBack(BulkPut):
                 self._rows_max = 2 * len(ids)
                 tries_left = limits.UPDATE_TRIES_MAX
 
+    def _commit_planned(self, transaction: Transaction) -> None:
+        """Write a transaction, and record its cells in the original unless it is known to have stored nothing."""
+        stored_count = len(self.ids)
+        try:
+            if transaction.commands:
+                self._commit(transaction, ())
+        finally:
+            is_confirmed = not transaction.commands or len(self.ids) > stored_count
+            if self._original is not None and (is_confirmed or self._sent_count):
+                self._record.add(self._planned, is_confirmed=is_confirmed)
+
     def _plan_rows(self, rows: list[Row]) -> tuple[Transaction, list[str]]:
         """Return the transaction for as many of the first rows as fit into one, and the ids of those rows."""
         documents = self._documents
         backend = documents.database.backend
         self._is_about_all = False
-        self._planned_columns.clear()
+        self._planned.clear()
         first_row = len(self.ids) + 1
         keys = []
         for number, row in enumerate(rows, first_row):
@@ -319,18 +326,25 @@ class WriteBack(BulkPut):
             expected = "" if stored is None else stored.change_vector
             if earlier := commands.get(id):  # A second row for a document is merged with the result of the first.
                 stored = ReceivedDocument(id, "", documents.name, "", "", earlier.body or b"")
-            body = self._new_body(key, row, id) if stored is None else self._merged_body(key, row, stored)
+            if stored is None:
+                cells = row
+                version = self._new_body(key, row, id)
+                body: bytes | None = version
+            else:
+                target = RowTarget(documents.model, stored, self._types, self._resolve)
+                cells = self._cells_to_write(key, row, target)
+                body = self._merged_body(key, cells, target)
+                version = body or stored.json
             if body is not None:
                 size_bytes += len(id) + len(body)
                 if commands and size_bytes > backend.batch_size_bytes:
                     break
                 commands[id] = Command(id, body, expected)
+            if cells and self._original is not None:
+                self._planned.setdefault(folded(id), {}).update(dict.fromkeys(cells, version))
             ids.append(id)
         for command in commands.values():
             transaction.add(command)
-            if self._original is not None:  # before the commit, whose outcome may stay unknown
-                name = folded(command.id)
-                self._original.written.setdefault(name, set()).update(self._planned_columns[name])
         return transaction, ids
 
     def _new_body(self, key: Key, row: Row, id: str) -> bytes:
@@ -338,9 +352,8 @@ class WriteBack(BulkPut):
         if not self._overwrite:
             if self._original is None:
                 raise self._documents.missing(key)
-            if self._original.row_of(key) is not None:
+            if self._original.row_of(key) is not None or folded(id) in self._record.confirmed:
                 raise ConcurrencyError(f"document '{id}' was deleted after it was read", document_id=id)
-        self._planned_columns[folded(id)] = row.keys() - {self._id_column}
         values: Row = {}
         for name, cell in row.items():
             root, *inner = self._resolve(name)
@@ -352,53 +365,88 @@ class WriteBack(BulkPut):
             members.pop(self._id_column, None)
         return self._documents.body_for(None, members, id)
 
-    def _merged_body(self, key: Key, row: Row, stored: Stored) -> bytes | None:
-        """Return the new JSON of a document, or None if the row does not change it."""
+    def _cells_to_write(self, key: Key, row: Row, target: RowTarget) -> Row:
+        """Return the cells of a row that are to be written. Raises ConcurrencyError and InvalidArgument."""
         original = self._original
-        target = RowTarget(self._documents.model, stored, self._types, self._resolve)
         cells = {name: cell for name, cell in row.items() if name != self._id_column}
-        written = () if original is None else original.written.get(folded(stored.id), ())
-        if original is not None:
-            read = original.row_of(key) or {}
-            cells = {name: cell for name, cell in cells.items() if not is_same_cell(cell, read.get(name))}
-            if not self._overwrite:
-                _refuse_moved_json(original, read, cells)
-            cells |= {name: cell for name, cell in row.items() if name in written}
-            _warn_of_hidden_edits(original, target, row, cells)
+        if original is None:
+            return cells
+        read = original.row_of(key) or {}
+        written = self._written_versions(target)
+
+        def is_edited(name: str, cell: Any) -> bool:
+            if name not in written:
+                return not is_same_cell(cell, read.get(name))
+            return self._overwrite or bool(target.for_version(written[name]).changes_for({name: cell}))
+
+        edited = {name: cell for name, cell in cells.items() if is_edited(name, cell)}
+        if not self._overwrite:
+            _refuse_moved_json(original, read, edited)
+            _check_edits(original, key, edited, written, target)
+        _warn_of_hidden_edits(original, target, row, edited.keys() | written.keys())
+        return edited
+
+    def _written_versions(self, target: RowTarget) -> dict[str, bytes]:
+        """Return the version of a document with which each column was last written from the original.
+
+        A write whose outcome was unknown counts as successful if the document has its value.
+        """
+        name = folded(target.stored.id)
+        for column, version in self._record.unconfirmed.pop(name, {}).items():
+            if target.agrees_with(version, column):
+                self._record.add({name: {column: version}}, is_confirmed=True)
+        return self._record.confirmed.get(name, {}) | self._planned.get(name, {})
+
+    def _merged_body(self, key: Key, cells: Row, target: RowTarget) -> bytes | None:
+        """Return the new JSON of a document, or None if the cells do not change it."""
+        original = self._original
         changes = target.changes_for(cells)
         if original is not None:
-            for name in changes.keys() - read.keys():
+            for name in changes.keys() - (original.row_of(key) or {}).keys():
                 self._note_new_column(name)
-        self._planned_columns.setdefault(folded(stored.id), set()).update(changes)
-        if original is not None and not self._overwrite:
-            if changes and not written and original.row_of(key) is None:
-                raise ConcurrencyError(
-                    f"document '{stored.id}' exists, but the original has no row for it. Read it first, or pass "
-                    "overwrite=True to write the row's cells into it.",
-                    document_id=stored.id,
-                )
-            for name in changes:
-                if not original.is_unchanged(key, name, target):
-                    state = "was already written with this original" if name in written else "is edited"
-                    raise ConcurrencyError(
-                        f"'{name}' of the document '{stored.id}' {state}, and the stored value is not the one in "
-                        "the original. Read that field again, or leave it out with columns=. With overwrite=True, "
-                        "the table's value replaces the stored one.",
-                        document_id=stored.id,
-                    )
-                if name in original.aliases:
-                    raise InvalidArgument(
-                        f"the edited column '{name}' is an alias in the query. Select the field under its own name, "
-                        f"or pass overwrite=True to write the field '{name}'."
-                    )
         for name in changes:
             target.warn_of_omissions(name, cells[name])
         body = target.body_with(target.members, changes) if changes else None
         if original is not None or not self._documents.model.shapes:
             return body
         if body is not None:
-            target = target.for_version(ReceivedDocument.written(stored, body))
+            target = target.for_version(body)
         return target.body_with_defaults(cells) or body
+
+
+def _check_edits(original: Original, key: Key, edited: Row, written: dict[str, bytes], target: RowTarget) -> None:
+    """Raise ConcurrencyError unless a document has the known value of each edited cell, and refuse edited aliases."""
+    id = target.stored.id
+    read = original.row_of(key)
+    if edited and read is None and not written:
+        raise ConcurrencyError(
+            f"document '{id}' exists, but the original has no row for it. Read it first, or pass overwrite=True to "
+            "write the row's cells into it.",
+            document_id=id,
+        )
+    for name in edited:
+        is_known = (
+            target.agrees_with(written[name], name) if name in written else original.is_as_read(key, name, target)
+        )
+        if not is_known:
+            raise ConcurrencyError(
+                f"'{name}' of the document '{id}' is edited, and the stored value is not the one that was read or "
+                "written with this original. Read that field again, or leave it out with columns=. With "
+                "overwrite=True, the table's value replaces the stored one.",
+                document_id=id,
+            )
+        if name in original.aliases:
+            raise InvalidArgument(
+                f"the edited column '{name}' is an alias in the query. Select the field under its own name, "
+                f"or pass overwrite=True to write the field '{name}'."
+            )
+    for name, cell in edited.items():
+        if name in written and read is not None and is_same_cell(cell, read.get(name)):
+            raise ConcurrencyError(
+                f"'{name}' of the document '{id}' was already written with this original, and has its old value in "
+                "the table. Leave it out with columns=, or pass overwrite=True to undo that write.",
+                document_id=id,
+            )
 
 
 def _refuse_moved_json(original: Original, read: Row, edited: Row) -> None:
@@ -426,7 +474,7 @@ def _paths_to(text: str, value: Any, path: Path) -> Iterator[Path]:
         yield path
 
 
-def _warn_of_hidden_edits(original: Original, target: RowTarget, row: Row, edited: Row) -> None:
+def _warn_of_hidden_edits(original: Original, target: RowTarget, row: Row, edited: set[str]) -> None:
     """Warn of a cell that may have been edited in place, and thus in the original too."""
     shared = {name: row[name] for name in original.shared_columns if name in row and name not in edited}
     for name in target.changes_for(shared):

@@ -74,6 +74,59 @@ def test_other_writes_survive_or_conflict(db, original_of):
     assert [tuple(row.values()) for row in read(rows)] == [(3, 0), (7, 0), (4, 0), (1,)]
 
 
+def test_two_equal_decrements_do_not_count_once(db, original_of):
+    rows = store(db, '"stock":9')
+    results = read(rows)
+    rows.increment(1, stock=-2)
+    with pytest.raises(errors.ConcurrencyError, match="'stock'"):
+        rows.put_many(results.to_pandas().assign(stock=7), id="id", original=original_of(results))
+
+
+def test_an_original_knows_what_was_written_with_it(db, original_of):
+    rows = store(db, '"n":9')
+    results = read(rows)
+    options = {"id": "id", "original": original_of(results)}
+    frame = pl.DataFrame({"id": ["rows/1", "rows/2"]})
+    for value in (1e-7, 1e300, Decimal("1.50"), "é\n", 7):
+        rows.put_many(frame.with_columns(n=pl.lit(value)), **options)
+    rows.increment(1, n=-2)
+    rows.put_many(frame.with_columns(n=7), **options)
+    assert read(rows) == [{"n": 5}, {"n": 7}]
+    with pytest.raises(errors.ConcurrencyError, match="'rows/1'"):
+        rows.put_many(frame.with_columns(n=5), **options)
+    rows.delete(2)
+    with pytest.raises(errors.ConcurrencyError, match="'rows/2' was deleted"):
+        rows.put_many(frame.with_columns(n=7), **options)
+
+
+@pytest.mark.parametrize("outcome", ["stored", "lost", "refused"])
+def test_a_write_back_is_repeated_after_a_failure(memory, monkeypatch, outcome):
+    rows = store(memory, *['"stock":9'] * 3)
+    results = read(rows)
+    frame = results.to_pandas().assign(stock=7)
+    write = type(memory.connected).write_if_free
+
+    def fail_at_second_row(database, transaction):
+        if transaction.commands[0].id == "rows/1":
+            return write(database, transaction)
+        if outcome == "stored":
+            write(database, transaction)
+        raise errors.InvalidArgument("refused") if outcome == "refused" else KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(pynori.limits, "PUT_MANY_DOCUMENTS", 1)
+        patch.setattr(type(memory.connected), "write_if_free", fail_at_second_row)
+        with pytest.raises((errors.InvalidArgument, KeyboardInterrupt)):
+            rows.put_many(frame, id="id", original=results)
+    if outcome == "refused":
+        rows.increment(2, stock=-2)
+        with pytest.raises(errors.ConcurrencyError, match="'rows/2'"):
+            rows.put_many(frame, id="id", original=results)
+    else:
+        rows.put_many(frame, id="id", original=results)
+        assert read(rows) == [{"stock": 7}] * 3
+
+
 @pytest.mark.parametrize("library", FRAMES)
 def test_conversions_are_not_edits(memory, library):
     rows = store(memory, *AWKWARD)
@@ -94,8 +147,9 @@ def test_edited_cells_keep_their_types_and_their_other_parts(memory, original_of
     frame.at[0, "lines"] = [*frame.lines[0][::-1], {"p": 3.5}]
     frame.loc[0, "money"] = None
     frame.loc[2, "code"] = "2"
+    original = original_of(results)
     for _ in range(2):
-        rows.put_many(frame, id="id", original=original_of(results))
+        rows.put_many(frame, id="id", original=original)
         assert stored(memory).startswith('"big":9007199254740993,"money":null,"mixed":"word","none":null')
         assert '[{"p":1234567890123456.78},{"n":9007199254740993,"p":1.10},{"p":3.5}]' in stored(memory)
         assert stored(memory, 2) == '"mixed":2.50,"lines":[],"big":5'
@@ -149,8 +203,9 @@ def test_a_class_keeps_defaults_and_unknown_parts(memory, original_of):
     results = read(orders)
     frame = results.to_pandas().assign(rank=[5, 6], due=None, embedding=[None, [0.1, 2]])
     frame.lines[0][0]["count"] = 2
+    original = original_of(results)
     for _ in range(2):
-        orders.put_many(frame, id="id", original=original_of(results))
+        orders.put_many(frame, id="id", original=original)
         assert stored(memory) == text % 2
         assert (orders[2].rank, orders[2].due, orders[2].embedding[1]) == (6, None, 2)
 
