@@ -62,7 +62,7 @@ def database(request: Request) -> Response:
     state = request.server.state
     if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
-    cluster_id = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
+    cluster_id: dict[str, Any] = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
     if (shard_map := state.sharded.get(name)) is not None:
         topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
         return json_response({**topology, "HasStrongShards": True} if shard_map.is_strong else topology)
