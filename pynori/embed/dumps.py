@@ -40,7 +40,7 @@ from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
 from pynori.runtime.files.bound_folder import real_path
 from pynori.runtime.scheduling.loop_thread import LoopThread
-from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock import DeletionClock, SystemClock
 from pynori.runtime.time.clock_watch import ClockWatch
 from pynori.security.keys import Key
 from pynori.subscriptions.part import Subscriptions
@@ -64,7 +64,7 @@ class OpenFolder:
 
     async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
         store = open_store(directory, create, key)
-        database = Database(store, directory, real_path(directory).name, DatabaseOptions(key=key), SystemClock())
+        database = Database(store, directory, real_path(directory).name, DatabaseOptions(key=key), DeletionClock())
         self._opened.push_async_callback(database.close)
         await database.tombstones.stop()  # Only `purging.py` knows who needs the tombstones of a folder.
         self._schemas = DatabaseSchemas(database)
@@ -131,7 +131,7 @@ class _FolderTarget(CatalogTarget):
         self._key = database.options.key
         self._compression = DatabaseCompression(database)
         store = FolderStore(read_configuration(directory, self._key).get(RECORD_FIELD, ()), self._save_subscriptions)
-        tasks = TaskRunner(Host(SystemClock(), ClockWatch(SystemClock())))
+        tasks = TaskRunner(Host(DeletionClock(), ClockWatch(DeletionClock())))
         self._subscriptions = Subscriptions(database, tasks, store)
 
     async def put_subscription(self, state: Mapping[str, Any]) -> None:

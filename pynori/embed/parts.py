@@ -103,7 +103,7 @@ class EmbeddedParts:
         embedder = None if options.embed is None else Embedder(options.embed)
         database_options = DatabaseOptions(embedder=embedder, key=options.database_key, read_only=options.read_only)
         async with contextlib.AsyncExitStack() as opened:
-            self.database = database = Database(store, directory, name, database_options, self.clock, writer)
+            self.database = database = Database(store, directory, name, database_options, DeletionClock(), writer)
             opened.push_async_callback(database.close)
             await database.tombstones.stop()  # `purging.py` decides when, since not all readers may be loaded.
             self.parts = Parts(database, Host(DeletionClock(), ClockWatch(DeletionClock())))
@@ -233,7 +233,7 @@ class EmbeddedParts:
         """Delete all documents that have expired, if expiration is enabled."""
         if self.database.may_expire:
             await self.parts.tasks.close()  # Their sweep would compete with this one.
-            await Sweeper(self.database, EXPIRATION).sweep(self.clock.now(), sys.maxsize)
+            await Sweeper(self.database, EXPIRATION).sweep(DeletionClock().now(), sys.maxsize)
 
     async def renew_holds(self) -> None:
         """Make the subscriptions, and the indexes if they are loaded, hold just the tombstones that they need."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Protocol
 
@@ -44,7 +46,7 @@ class SystemClock:
 
 
 class DeletionClock(SystemClock):
-    """The clock of background work that deletes by age. A time has come only if it has for the machine and the program.
+    """The clock of everything in a program that deletes by age. A time has come only if it has for machine and program.
 
     A frozen future thus deletes no real data, and a frozen past does not lose what the program has just stored.
     """
@@ -52,7 +54,16 @@ class DeletionClock(SystemClock):
     __slots__ = ()
 
     def now(self) -> datetime:
-        return min(super().now(), Builtin.DATETIME.now(UTC))
+        return min(super().now(), _real_now())
+
+
+def _real_now() -> datetime:
+    """Return the machine's time of day. Unlike freezegun, time-machine patches the built-in class itself."""
+    escape_hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    if escape_hatch is not None:
+        with suppress(ValueError):  # It is not travelling.
+            return Builtin.DATETIME.fromtimestamp(escape_hatch.time.time(), UTC)
+    return Builtin.DATETIME.now(UTC)
 
 
 class ManualClock:
