@@ -9,6 +9,7 @@ Every step can be repeated. These hold:
 - Whatever refuses a rename as a whole does so before the first change.
 - A *mark* in `@migrations` exists from the first move until the rename has finished. It lets a later call accept the
   documents under the new name.
+- A *forwarding* in `@migrations` exists from the first move on. It stops later migrations that name the old collection.
 - Documents move only between names whose migrations have made the same progress.
 - Settings that keep data are copied before the first move. Rules, which refuse writes, follow after the last one,
   because stored documents need not satisfy them.
@@ -30,6 +31,7 @@ from pynori.api.connected import Connected
 from pynori.api.document import METADATA, Document, body_of, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
+from pynori.api.migrations.former_names import forward
 from pynori.api.migrations.history import MIGRATIONS, record_id
 from pynori.api.migrations.puts import FORMER_COLLECTIONS
 from pynori.api.models import DICTS
@@ -100,8 +102,9 @@ def rename(
         _copy_settings(database.backend.operations, old_name, new_name)
         _copy_migrations(database, old_name, new_name, new_records if has_documents else {})
     mark = Command(mark_id, body_of({"Names": [folded(old_name), folded(new_name)]}, MIGRATIONS))
+    notes = [mark, *forward(old_name, new_name)]
     try:
-        count = _move_all(database, old_name, new_name, mark) if has_documents else 0
+        count = _move_all(database, old_name, new_name, notes) if has_documents else 0
         _copy_rules(database, old_name, new_name)
         _remove_rules(database, old_name, kept_rules)
         _forget_renames(database, old_name)
@@ -192,8 +195,11 @@ def _everything_in(database: Connected, name: str) -> Matching[Document]:
     return Matching(Documents(database, name, DICTS), AllOf([]), database.options, is_for_write=True)
 
 
-def _move_all(database: Connected, old_name: str, new_name: str, mark: Command) -> int:
-    """Move documents until none is left. The transactions get smaller after a failure, and larger otherwise."""
+def _move_all(database: Connected, old_name: str, new_name: str, notes: list[Command]) -> int:
+    """Move documents until none is left, and write the notes with the first of them.
+
+    The transactions get smaller after a failure, and larger otherwise.
+    """
     remaining = _everything_in(database, old_name)
     moved_count = 0
     step_count = 1
@@ -202,7 +208,7 @@ def _move_all(database: Connected, old_name: str, new_name: str, mark: Command) 
         moves = [_move_of(row.stored, new_name) for row in rows]
         try:
             with next_transaction():
-                database.write(Transaction(moves if moved_count else [*moves, mark]))
+                database.write(Transaction(moves if moved_count else [*moves, *notes]))
         except (ConcurrencyError, LimitExceeded) as error:
             failure_count += 1
             if failure_count == limits.UPDATE_TRIES_MAX or (isinstance(error, LimitExceeded) and len(rows) == 1):

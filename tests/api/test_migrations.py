@@ -20,6 +20,7 @@ import pytest
 import pynori
 from pynori import Migration, Rename, errors, limits
 from pynori.api import edits
+from pynori.api.migrations.definitions import identify
 from pynori.embed import held
 
 HERE = Path(__file__).parent
@@ -210,9 +211,10 @@ def test_a_stored_record_is_resumed(memory, version):
 def test_a_half_done_migration_has_the_documented_record_and_blocks_others(memory, monkeypatch):
     monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 1)
     fill(memory)
+    migration = Migration("double", "Rows", lambda row: row.update(m=1 / (row["n"] - 2)))
     with pytest.raises(ZeroDivisionError):
-        memory.migrate([Migration("double", "Rows", lambda row: row.update(m=1 / (row["n"] - 2)))])
-    assert memory.get("@migrations/Rows/double") == RECORDS["2"]
+        memory.migrate([migration])
+    assert memory.get("@migrations/Rows/double") == RECORDS["2"] | {"Function": [identify(migration.change)] * 2}
     with pytest.raises(errors.InvalidArgument, match="has begun"):
         run(memory, double)
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
-from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
-from pynori.api.migrations.history import Record, is_renamed, read_history, record_id, validate_list, validate_order
+from pynori.api.migrations.former_names import admit_single, check_collection
+from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.runner import Runner
@@ -35,6 +35,9 @@ def migrate_all(
     records = {}
     for migration in order:
         records[migration] = _read_record(database, migration)
+    for migration, record in records.items():
+        if not record.finished:
+            check_collection(database.backend, migration)
     validate_order(database.backend, order)
     reports = (_rehearse if dry_run else _run)(database, records, option)
     changes = {(migration.collection, migration.name): migration.change for migration in order}
@@ -64,36 +67,17 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     record = _read_record(documents.database, migration)
     if record.finished and not record.marks:
         return 0
-    if not is_named and record == Record() and _has_run_under_another_name(documents.database, migration):
+    backend = documents.database.backend
+    if record == Record() and not admit_single(backend, migration, is_named):
         return 0
+    if not record.finished:
+        check_collection(backend, migration)
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
     if runner.has_run and not runner.report.total_count:
         _warn_of_misspelling(documents.database, runner.report)
     _warn_of_missing_fields(documents.database, migration.change, runner.report)
     return runner.report.changed_count
-
-
-def _has_run_under_another_name(database: Connected, migration: Migration) -> bool:
-    """Return whether a finished migration had exactly this function. Warn of that, and of one that may have had it."""
-    history = read_history(database.backend)
-    alike = {state.name: record for state, record in history if state.finished and is_renamed(migration, state, record)}
-    if not alike:
-        return False
-    exact = exact_fingerprint_of(migration.change)
-    former = next((name for name, record in alike.items() if exact in (record.function or ())), None)
-    if former is None:
-        message = (
-            f"the migration '{migration.name}' resembles '{min(alike)}', which has finished, and runs as a new one. "
-            "When you rename a function, pass its former name as name=."
-        )
-    else:
-        message = (
-            f"the migration '{migration.name}' has the code of '{former}', which has finished, and is skipped. "
-            f"To run it again, pass a new name=. To skip it without this warning, pass name='{former}'."
-        )
-    warnings.warn(message, stacklevel=_CALLER_LEVEL)
-    return former is not None
 
 
 def _warn_of_missing_fields(database: Connected, change: object, report: MigrationReport) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
@@ -15,22 +15,36 @@ from pynori.api.models import model_of
 from pynori.errors import InvalidArgument
 
 
+@runtime_checkable
+class AnyCollection(Protocol):
+    """A `Collection` or an `AsyncCollection`. The methods tell them from other objects with a name."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def migrate(self) -> object: ...
+
+    @property
+    def rename(self) -> object: ...
+
+
 class Migration:
     """A named change of every document of one collection, for `Database.migrate`.
 
     Args:
         name: Identifies the migration within its collection.
-        collection: The name of a collection, or its class.
+        collection: The collection object, or its name. A class stands for the collection with its default name.
         change: A `Rename`, or a function that receives a `Document`, and modifies it or returns a new dict. If the
             function has a second parameter without a default, that receives the `MigrationStep`.
     """
 
-    def __init__(self, name: str, collection: str | type, change: Callable[..., object]) -> None:
+    def __init__(self, name: str, collection: AnyCollection | str | type, change: Callable[..., object]) -> None:
         if not isinstance(name, str) or not name or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name that does not end with '/' or '|', got {name!r:.60}")
-        collection_name = model_of(collection).collection if isinstance(collection, type) else collection
-        if not isinstance(collection_name, str) or not collection_name.strip():
-            raise InvalidArgument(f"collection must be a name or a class, got {collection!r:.60}")
+        collection_name = _name_of(collection)
+        if not collection_name.strip():
+            raise InvalidArgument(f"collection must be a collection, a name or a class, got {collection!r:.60}")
         if not callable(change) or inspect.iscoroutinefunction(change):
             raise InvalidArgument(f"a migration needs a Rename or a function that is not async, got {change!r:.60}")
         self.name = name
@@ -39,6 +53,15 @@ class Migration:
 
     def __repr__(self) -> str:
         return f"Migration({self.name!r}, {self.collection!r}, {self.change!r})"
+
+
+def _name_of(collection: object) -> str:
+    """Return the name of the collection that a value stands for, or "" if there is none."""
+    if isinstance(collection, str):
+        return collection
+    if isinstance(collection, type):
+        return model_of(collection).collection or ""
+    return collection.name if isinstance(collection, AnyCollection) else ""
 
 
 class MigrationExample(msgspec.Struct, frozen=True):

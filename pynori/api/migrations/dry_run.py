@@ -17,10 +17,12 @@ from pynori.api.migrations.definitions import Migration, MigrationExample, Migra
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.history import MIGRATIONS, Record
 from pynori.api.migrations.progress import Progress
+from pynori.api.migrations.rename import Rename
 from pynori.api.migrations.runner import bind
 from pynori.api.migrations.sources import Backlog, Entry, Source, open_scratch
 from pynori.api.migrations.state import RehearsedEntries
 from pynori.api.migrations.supervision import Supervision
+from pynori.api.migrations.unique_fields import LapseCheck, known_rules, renamed_rules
 from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import Change, Workspace, version_of
 from pynori.api.names import folded
@@ -89,6 +91,7 @@ class DryRun:
             if not definition.get("Disabled")
         }
         self._database = database
+        self._rules = known_rules(database)  # with those that the rehearsed renames would add
         self._overlay = _Overlay(database.coordinated())
 
     def rehearse(self, migration: Migration, record: Record, progress: Progress) -> MigrationReport:
@@ -97,6 +100,10 @@ class DryRun:
         marks = record.marks or SystemRand().random_bytes(8).hex()
         has_marks = bool(record.marks)
         freezer = Freezer()
+        if isinstance(migration.change, Rename):
+            own_rules = [rule for rule in self._rules if folded(rule.collection) == folded(migration.collection)]
+            self._rules.extend(renamed_rules(own_rules, migration.change))
+        lapse_check = LapseCheck(migration, self._rules)
         with closing(Backlog(self._overlay)) as backlog:
             backlog.fill(migration.collection, record.last, lambda: None)
             report = MigrationReport(migration.name, migration.collection, backlog.count)
@@ -117,6 +124,7 @@ class DryRun:
                             stored = workspace.stored.get(key)
                             _note_error(report, key if stored is None else stored.id, error)
                         else:
+                            lapse_check.check(workspace)
                             self._keep(workspace, report)
                             has_marks = workspace.has_marks
                     entries.save()

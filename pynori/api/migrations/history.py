@@ -42,6 +42,10 @@ class Record(msgspec.Struct, frozen=True, rename="pascal"):
             raise OperationFailed(f"the migration '{record.name}' was begun by a newer version of Pynori")
         return record
 
+    @property
+    def exact_fingerprint(self) -> str | None:
+        return self.function[2] if self.function and len(self.function) > 2 else None
+
     def refuse_other_rename(self, migration: Migration) -> None:
         """Raise InvalidArgument if this is a half-done `Rename`, and the migration is one with other paths."""
         if self.finished or not self.function or not isinstance(migration.change, Rename):
@@ -69,7 +73,7 @@ def read_history(backend: Backend) -> list[tuple[MigrationState, Record]]:
     """Return all recorded migrations in their order, first those of `Collection.migrate`, which have none."""
     history = []
     for document in backend.scan(f"{MIGRATIONS}/", None, "", 0, None, False):
-        if "Last" not in document:  # the mark of a collection's rename
+        if "Last" not in document:  # the mark or the forwarding of a collection's rename
             continue
         record = msgspec.convert(document, Record)
         path = document.id.partition("/")[2]
@@ -99,15 +103,20 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
             records[key] = Record.of(stored)
     listed_keys = set(map(key_of, migrations))
     # A renamed collection has a copy of each record, with the same position.
-    listed_positions = {0, *(records[key].position for key in listed_keys & records.keys())}
-    unlisted = [(state, record) for state, record in history if record.position not in listed_positions]
+    listed_positions = {records[key].position for key in listed_keys & records.keys()} - {0}
+    unlisted = [
+        (state, record)
+        for state, record in history
+        if key_of(state) not in listed_keys and record.position not in listed_positions
+    ]
     latest = Record()
     pending_name = ""
-    previous_key = ""
+    previous_keys = {""}
     for migration in migrations:
         record = records.get(key_of(migration))
         if record is None:
-            _refuse_skipping(migration, previous_key, unlisted)
+            _refuse_repeating(migration, latest, unlisted)
+            _refuse_skipping(migration, previous_keys, unlisted)
             pending_name = migration.name
         elif record.position:
             if pending_name or record.position < latest.position:
@@ -116,18 +125,36 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
                     f"run '{migration.name}' first. Keep the order of db.migrations(), and add new ones at the end."
                 )
             latest = record
-        previous_key = key_of(migration)
+        previous_keys = {key_of(migration)}
+        if record is not None and record.position:
+            previous_keys.update(key for key, copy in records.items() if copy.position == record.position)
 
 
-def _refuse_skipping(pending: Migration, previous_key: str, unlisted: list[tuple[MigrationState, Record]]) -> None:
+def _refuse_repeating(pending: Migration, latest: Record, unlisted: list[tuple[MigrationState, Record]]) -> None:
+    """Refuse a new migration with the function of a recorded one that the list lacks.
+
+    Those before `latest`, the last recorded one that precedes it in the list, have been dropped for their age.
+    """
+    for state, record in reversed(unlisted):
+        if not 0 < record.position < latest.position and is_renamed(pending, state, record):
+            raise InvalidArgument(
+                f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
+                f"list lacks, with the function of '{pending.name}'. If you have renamed it, restore the name "
+                f"'{state.name}'. To apply the function a second time, list both."
+            )
+
+
+def _refuse_skipping(
+    pending: Migration, previous_keys: set[str], unlisted: list[tuple[MigrationState, Record]]
+) -> None:
     """Refuse a new migration in the place of a recorded one, or on top of one that is half done."""
     for state, record in unlisted:
         is_in_the_way = not record.finished and folded(state.collection) == folded(pending.collection)
-        has_same_place = record.after == previous_key
-        if is_in_the_way or (has_same_place and (previous_key or is_renamed(pending, state, record))):
+        has_same_place = bool(record.after) and record.after in previous_keys
+        if is_in_the_way or has_same_place:
             raise InvalidArgument(
                 f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
-                f"list lacks. Add it before '{pending.name}'."
+                f"list lacks. Add it before '{pending.name}', or restore its name if you have renamed it."
             )
 
 

@@ -18,8 +18,8 @@ from pynori.api.connected import Connected
 from pynori.api.document import body_of, decode
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, identify
+from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.history import MIGRATIONS, SEQUENCE_ID, VERSION, Record, key_of, record_id, validate_order
-from pynori.api.migrations.rename import Rename
 from pynori.errors import ConcurrencyError, PynoriError
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.system.rand import SystemRand
@@ -46,7 +46,14 @@ class Lease:
         self._database = database
         self._migration = migration
         self._order = order
+        self._fingerprint = identify(migration.change)
+        self._exact_fingerprint = exact_fingerprint_of(migration.change)
         self._changed_ms = _now_ms()  # when this caller first saw the present version
+
+    def fingerprints(self) -> list[str]:
+        """Return those of the function, before its run and now, since running may change its captured values."""
+        exact = [] if self._exact_fingerprint is None else [self._exact_fingerprint]
+        return [self._fingerprint, identify(self._migration.change), *exact]
 
     def acquire(self) -> bool:
         """Wait until this caller is the runner. Return False if the migration has finished instead."""
@@ -77,8 +84,7 @@ class Lease:
         self.record.refuse_other_rename(self._migration)
         claim = Transaction()
         fields = self._take_position(claim) if self._order and not self.change_vector else {}
-        if isinstance(self._migration.change, Rename):
-            fields["function"] = [identify(self._migration.change)]
+        fields["function"] = self.fingerprints()
         lease_ms = _bound_lease(2 * self.record.lease_ms)
         self.commit(claim, version=VERSION, name=self._migration.name, runner=self.token, lease_ms=lease_ms, **fields)
 
@@ -129,7 +135,8 @@ class Lease:
             if self.record.runner != self.token:
                 return
             if self.record.last:
-                command = replace(self.record, runner="", lease_ms=0).to_command(self.id, self.change_vector)
+                record = replace(self.record, runner="", lease_ms=0, function=self.fingerprints())
+                command = record.to_command(self.id, self.change_vector)
             else:
                 command = Command(self.id, None, self.change_vector)
             self._database.backend.write(Transaction([command]))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -22,8 +22,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
-from pynori.api.migrations.definitions import Migration, MigrationReport, identify, takes_step
-from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
+from pynori.api.migrations.definitions import Migration, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
@@ -32,6 +31,7 @@ from pynori.api.migrations.sources import Backlog, Source
 from pynori.api.migrations.state import Entries
 from pynori.api.migrations.step import MigrationStep
 from pynori.api.migrations.supervision import Supervision
+from pynori.api.migrations.unique_fields import LapseCheck, known_rules, renamed_rules
 from pynori.api.migrations.variables import forbid_memory
 from pynori.api.migrations.workspace import MARKS_PREFIX, Workspace
 from pynori.api.names import folded
@@ -121,8 +121,6 @@ class Runner:
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
-        self._fingerprint = identify(migration.change)
-        self._exact_fingerprint = exact_fingerprint_of(migration.change)
         self._lease = Lease(self._coordinated, migration, order)
         self._source = Source(self._coordinated, skips_conflicts=documents is not None)
         self._step_count_max = limits.MIGRATION_STEP_DOCUMENTS
@@ -156,14 +154,12 @@ class Runner:
 
     def _copy_unique_rules(self, rename: Rename) -> None:
         """Keep a unique field unique under its new name. The old rule stays, for the documents that are not done."""
-        length = len(rename.old)
-        rules = self._database.unique_rules(self._migration.collection)
-        for rule in rules:
-            moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
-            paths = tuple(moved.values())
-            if all(other.paths != paths for other in rules):
-                time_paths = frozenset(moved[path] for path in rule.time_paths)
-                self._database.backend.declare_rule(replace(rule, paths=paths, time_paths=time_paths))
+        for rule in renamed_rules(self._database.unique_rules(self._migration.collection), rename):
+            self._database.backend.declare_rule(rule)
+
+    @cached_property
+    def _lapse_check(self) -> LapseCheck:
+        return LapseCheck(self._migration, known_rules(self._database))
 
     def _run_step(self, backlog: Backlog) -> None:
         backend = self._coordinated.backend
@@ -274,6 +270,7 @@ class Runner:
         self, backlog: Backlog, attempt: _Attempt, precedence_id: str, through: Connected | None = None
     ) -> None:
         workspace = attempt.workspace
+        self._lapse_check.check(workspace)
         transaction = workspace.to_transaction()
         if not self._is_supervised:
             transaction.checks = {}
@@ -297,10 +294,7 @@ class Runner:
         if len(keys) == backlog.count:
             fields["finished"] = wire_time(SystemClock().now())
             fields["runner"] = ""
-            # Running the function may change its captured values, so record its fingerprint both before and now.
-            fields["function"] = [self._fingerprint, identify(self._migration.change)]
-            if self._exact_fingerprint is not None:
-                fields["function"].append(self._exact_fingerprint)
+            fields["function"] = self._lease.fingerprints()
         last = keys[-1] if keys else record.last
         self._lease.commit(transaction, through, last=last, changed=record.changed + changed_count, **fields)
         backlog.advance(len(keys))

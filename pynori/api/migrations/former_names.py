@@ -1,0 +1,107 @@
+"""Stops a migration that would run twice, or miss its documents, because a name has changed.
+
+A record is found by the names of its migration and its collection. Two things outlast a change of those: the
+fingerprints of the function, which a record has from its start, and the *forwarding* that a renamed collection leaves.
+`history.py` compares a list with the fingerprints. This module does so for a migration that has no list.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pynori.api.backend import Backend, Command
+from pynori.api.document import body_of, decode
+from pynori.api.migrations.definitions import Migration
+from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
+from pynori.api.migrations.history import MIGRATIONS, Record, is_renamed, key_of, read_history, record_id
+from pynori.api.names import folded
+from pynori.errors import InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
+
+_FORWARDINGS: Final = "@renamed"  # in the id of a forwarding, in place of a collection's name
+
+
+def forward(old_name: str, new_name: str) -> list[Command]:
+    """Return the commands that note where the documents of a collection have gone."""
+    forwarding = Command(_forwarding_id(old_name), body_of({"To": new_name}, MIGRATIONS))
+    return [forwarding, Command(_forwarding_id(new_name), None)]
+
+
+def _forwarding_id(collection: str) -> str:
+    return record_id(_FORWARDINGS, f"{collection}/@to")
+
+
+def _present_name(backend: Backend, collection: str) -> str:
+    """Return the name that a collection has after all its renames."""
+    seen = set()
+    while folded(collection) not in seen:
+        seen.add(folded(collection))
+        if (forwarding := backend.read_latest(_forwarding_id(collection))) is not None:
+            collection = decode(forwarding.json)["To"]
+    return collection
+
+
+def _has_documents(backend: Backend, collection: str) -> bool:
+    return bool(list(backend.scan(None, collection, "", 0, 1, False)))
+
+
+def check_collection(backend: Backend, migration: Migration) -> None:
+    """Refuse an unfinished migration of a collection that was renamed. Only warn if the old name is in use again."""
+    old_name = migration.collection
+    new_name = _present_name(backend, old_name)
+    if folded(new_name) == folded(old_name) or not _has_documents(backend, new_name):
+        return
+    message = (
+        f"the migration '{migration.name}' would miss the documents that were renamed from '{old_name}' to "
+        f"'{new_name}'. Name '{new_name}' in all their migrations; the finished ones do not run again. If "
+        f"'{old_name}' is another collection now, delete the document '{_forwarding_id(old_name)}'."
+    )
+    if not _has_documents(backend, old_name):
+        raise InvalidArgument(message)
+    warn_caller(message, UserWarning)
+
+
+def admit_single(backend: Backend, migration: Migration, is_named: bool) -> bool:
+    """Return whether a new migration of `Collection.migrate` is to run. Raises InvalidArgument."""
+    history = read_history(backend)
+    if any(key_of(state) == key_of(migration) for state, _ in history):  # Another caller has just begun it.
+        return True
+    alike = {state.name: record for state, record in history if is_renamed(migration, state, record)}
+    finished = {name: record for name, record in alike.items() if record.finished}
+    exact = exact_fingerprint_of(migration.change)
+    former = next((name for name, record in finished.items() if exact and record.exact_fingerprint == exact), None)
+    if former is not None and not is_named:
+        message = (
+            f"the migration '{migration.name}' has the code of '{former}', which has finished, and is skipped. "
+            f"To run it again, pass a new name=. To skip it without this warning, pass name='{former}'."
+        )
+        warn_caller(message, UserWarning)
+        return False
+    for state, record in history:
+        if not record.finished and folded(state.collection) == folded(migration.collection):
+            _check_half_done(migration, state.name, state.name in alike and _may_be_equal(record, exact))
+    if finished and not is_named:
+        message = (
+            f"the migration '{migration.name}' resembles '{min(finished)}', which has finished, and runs as a new one. "
+            "When you rename a function, pass its former name as name=."
+        )
+        warn_caller(message, UserWarning)
+    return True
+
+
+def _may_be_equal(record: Record, exact: str | None) -> bool:
+    return exact is None or record.exact_fingerprint in (None, exact)
+
+
+def _check_half_done(migration: Migration, half_done_name: str, has_same_function: bool) -> None:
+    """Refuse to begin again what is half done. Warn of another function, which may be a corrected one."""
+    if has_same_function:
+        raise InvalidArgument(
+            f"the migration '{migration.name}' has the function of '{half_done_name}', which is half done, and would "
+            f"change its first documents twice. Pass name='{half_done_name}' to resume that one."
+        )
+    message = (
+        f"the migration '{migration.name}' begins at the first document, although '{half_done_name}' is half done. "
+        f"A corrected function must keep its name to resume, as in name='{half_done_name}'."
+    )
+    warn_caller(message, UserWarning)

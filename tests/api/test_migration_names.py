@@ -1,0 +1,137 @@
+"""A changed name of a migration, a collection or a field neither repeats nor loses anything in silence."""
+
+import asyncio
+
+import pytest
+
+import pynori
+from pynori import Migration, Rename, limits
+from pynori.errors import InvalidArgument
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+def double(row):
+    row["n"] *= 2
+
+
+def tag(row):
+    row["tag"] = 1
+
+
+def fill(db, *numbers):
+    rows = db.collection("Rows")
+    rows.put_many({"n": number} for number in numbers)
+    return rows
+
+
+def numbers_in(db, name):
+    return sorted(row["n"] for row in db.collection(name))
+
+
+@pytest.fixture
+def half_done(memory, monkeypatch):
+    """The rows after `double` has changed the first and failed at the second, which is correct now."""
+    monkeypatch.setattr(limits, "MIGRATION_STEP_DOCUMENTS", 1)
+    rows = memory.collection("Rows")
+    _, id = rows.put_many([{"n": 1}, {}])
+    with pytest.raises(KeyError):
+        rows.migrate(double)
+    rows.update(id, n=5)
+    return rows
+
+
+def test_a_migration_that_moves_into_a_list_under_a_new_name_does_not_run_twice(memory):
+    rows = fill(memory, 1)
+    rows.migrate(double)
+    with pytest.raises(InvalidArgument, match="restore the name 'double'"):
+        memory.migrate([Migration("twice", rows, double)])
+    assert memory.migrate([Migration("double", rows, double)]) == []
+    memory.migrate([Migration("double", rows, double), Migration("twice", rows, double)])
+    assert numbers_in(memory, "Rows") == [4]
+
+
+def test_the_last_migration_does_not_run_twice_when_it_is_renamed_and_the_older_ones_are_dropped(memory):
+    rows = fill(memory, 1)
+    memory.migrate([Migration("tag", rows, tag), Migration("double", rows, double)])
+    with pytest.raises(InvalidArgument, match="restore the name 'double'"):
+        memory.migrate([Migration("twice", rows, double)])
+
+
+def test_a_half_done_migration_does_not_begin_again_under_a_new_name(memory, half_done):
+    with pytest.raises(InvalidArgument, match="name='double'"):
+        half_done.migrate(double, name="retry")
+    for function in (double, tag):
+        with pytest.raises(InvalidArgument, match="has begun"):
+            memory.migrate([Migration("retry", half_done, function)])
+    with pytest.warns(UserWarning, match="'double' is half done"):
+        assert half_done.migrate(tag) == 2
+    half_done.migrate(double)
+    assert numbers_in(memory, "Rows") == [2, 10]
+
+
+def test_a_migration_of_a_renamed_collection_is_not_skipped(db):
+    rows = fill(db, 1)
+    db.migrate([Migration("double", rows, double)])
+    rows.rename("Lines")
+    db.collection("Lines").rename("Items")
+    assert db.migrate([Migration("double", rows, double)]) == []
+    for dry_run in (True, False):
+        with pytest.raises(InvalidArgument, match="from 'Rows' to 'Items'"):
+            db.migrate([Migration("double", rows, double), Migration("again", rows, double)], dry_run=dry_run)
+    with pytest.raises(InvalidArgument, match="from 'Rows' to 'Items'"):
+        rows.migrate(tag)
+    db.migrate([Migration("double", "Items", double), Migration("again", "Items", double)])
+    db.collection("Items").rename("Rows")
+    assert rows.migrate(tag) == 1
+    assert numbers_in(db, "Rows") == [4]
+
+
+def test_the_name_of_a_renamed_collection_can_be_used_again(memory):
+    fill(memory, 1).rename("Archive")
+    rows = fill(memory, 5)
+    with pytest.warns(UserWarning, match="'@migrations/@renamed/Rows/@to'"):
+        assert rows.migrate(double) == 1
+    assert memory.get("@migrations/@renamed/Rows/@to") == {"To": "Archive"}
+    memory.delete("@migrations/@renamed/Rows/@to")
+    assert rows.migrate(tag) == 1
+
+
+def test_an_edited_and_renamed_migration_keeps_its_place_in_a_renamed_collection(memory):
+    rows = fill(memory, 1)
+    memory.migrate([Migration("tag", rows, tag), Migration("double", rows, double)])
+    rows.rename("Items")
+    with pytest.raises(InvalidArgument, match="which the list lacks"):
+        memory.migrate([Migration("tag", "Items", tag), Migration("twice", "Items", lambda row: double(row))])
+
+
+def test_a_migration_takes_an_async_collection_but_no_other_object_with_a_name(tmp_path):
+    async def name_collection():
+        async with pynori.aopen("mem://") as db:
+            return Migration("tag", db.collection("Rows"), tag).collection
+
+    assert asyncio.run(name_collection()) == "Rows"
+    with pytest.raises(InvalidArgument, match="must be a collection"):
+        Migration("tag", tmp_path, tag)
+
+
+def to_login(user):
+    user["login"] = user.pop("email").lower()
+
+
+def test_a_unique_rule_does_not_lapse_in_silence(db):
+    users = db.collection("Users", unique=["mail"])
+    users.put_many([{"mail": "A"}, {"mail": "B"}])
+    migrations = [Migration("email", users, Rename("mail", "email")), Migration("login", users, to_login)]
+    for dry_run in (True, False):
+        with pytest.warns(UserWarning, match=r"rule on \['email'\], and adds \['login'\]") as caught:
+            db.migrate(migrations, dry_run=dry_run)
+        assert [warning.filename for warning in caught] == [__file__]
+
+
+@pytest.mark.parametrize("function", [to_login, lambda user: user.update(email=None)])
+def test_a_unique_value_may_be_cleared_or_move_to_a_unique_field(memory, function):
+    memory.collection("Users", unique=["email"]).put({"email": "A"})
+    migrations = [Migration("change", memory.collection("Users", unique=["email", "login"]), function)]
+    for dry_run in (True, False):
+        assert memory.migrate(migrations, dry_run=dry_run)[0].changed_count == 1
