@@ -51,6 +51,7 @@ from pynori.documents.watching import changes_after, needed_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
 from pynori.embed.ids import NewIds
+from pynori.embed.lost_folder import from_commit
 from pynori.embed.operations import HeldOperations
 from pynori.embed.ownership import return_to_owner
 from pynori.embed.purging import Purger
@@ -114,7 +115,7 @@ class Held(Backend):
         self._options = options
         self._reader = DocumentReader(store)
         self._writer = DocumentWriter(store)
-        self._ids = NewIds(store, self._writer)
+        self._ids = NewIds(store, self._commit)
         self._process_id = os.getpid()
         # Guards _snapshots, _closing and _sleepers. It is reentrant because a signal handler may write.
         self._lock = threading.RLock()
@@ -399,7 +400,7 @@ class Held(Backend):
             batch.put(command.id, command.body or b"", command.expected)
             result = self._writer.execute(batch)[0]
         except EngineError as error:
-            raise from_engine(error) from error
+            raise from_commit(error, self.folder) from error
         if self._sleepers:
             self._wake()
         return result
@@ -481,9 +482,15 @@ class Held(Backend):
 
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
-        results = self._writer.execute(batch)
+        results = self._commit(batch)
         self._note_commit()
         return results
+
+    def _commit(self, batch: Batch) -> list[CommandResult]:
+        try:
+            return self._writer.execute(batch)
+        except EngineError as error:
+            raise from_commit(error, self.folder) from error
 
     def _note_commit(self) -> None:
         """React to a commit that may have deleted documents."""

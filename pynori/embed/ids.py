@@ -10,10 +10,9 @@ A *tag* is the prefix of the ids without its slash, in lower case.
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from pynori_core.documents import Batch, DocumentReader, DocumentStore, LoadedDocuments
-from pynori_core.writer import DocumentWriter
 
 from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, are_free, free_from
@@ -28,9 +27,9 @@ class NewIds:
     through this object.
     """
 
-    def __init__(self, store: DocumentStore, writer: DocumentWriter) -> None:
+    def __init__(self, store: DocumentStore, commit: Callable[[Batch], object]) -> None:
         self._store = store
-        self._writer = writer
+        self._commit = commit
         self._reader = DocumentReader(store)
         self._lock = threading.Lock()
         self._ranges: dict[str, tuple[int, int]] = {}  # by lower-case tag: the last given and reserved numbers
@@ -90,7 +89,7 @@ class NewIds:
         batch = Batch()
         for tag, number in numbers.items():
             batch.set_position(POSITION_PREFIX + tag, number)
-        self._writer.execute(batch)
+        self._commit(batch)
 
 
 def _ids_from(prefix: str, first: int, count: int) -> list[str]:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import pynori
-from pynori.errors import DatabaseClosed, DatabaseInUse, PositionTooOld, PynoriError, StorageFailed
+from pynori.errors import DatabaseClosed, DatabaseInUse, PositionTooOld, PynoriError, StorageFailed, UnknownOutcome
 from tests.embed.folders import BY_NUMBER, state_of
 
 
@@ -117,6 +117,23 @@ def test_a_deleted_folder_takes_no_writes_and_leaves_its_successor_alone() -> No
         old.close()
         with pynori.open("live") as joined:
             assert joined.indexes() == {}
+
+
+def test_a_write_says_that_its_folder_was_replaced() -> None:
+    with pynori.open("live") as old:
+        swap()
+        with pytest.raises(UnknownOutcome, match=r"live was moved .* not in the new folder"):
+            old.put("first", {})
+        with pytest.raises(PynoriError, match=r"live was moved .* Nothing was written"):
+            old.delete("first")
+
+
+def test_the_outcome_of_a_write_into_a_deleted_folder_is_known() -> None:
+    with pynori.open("live") as old:
+        shutil.rmtree("live")
+        with pytest.raises(StorageFailed, match=r"live was deleted .* Nothing was written") as caught:
+            old.collection("Others").put({})
+        assert not isinstance(caught.value, UnknownOutcome)
 
 
 def test_unpickling_does_not_reuse_the_handle_of_a_replaced_folder() -> None:

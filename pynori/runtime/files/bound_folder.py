@@ -75,6 +75,15 @@ class BoundFolder:
             raise StorageFailed(f"{self.location} cannot be used: it was deleted")
         return moved
 
+    @property
+    def is_deleted(self) -> bool:
+        return any(os.fstat(descriptor).st_nlink == 0 for descriptor in self._descriptors)
+
+    @property
+    def is_replaced(self) -> bool:
+        """Whether another directory has taken its name."""
+        return os.path.exists(self.location) and not self._is_at(self.location)
+
     def close(self) -> None:
         while self._descriptors:
             descriptor = self._descriptors.pop()

@@ -116,7 +116,7 @@ def test_no_write_is_acknowledged_into_a_folder_that_was_swapped_for_its_copy(tm
     with pynori.open(tmp_path / "db") as db:
         db.put("kept", {}, collection="Notes")
         swap_for_copy(tmp_path / "db")
-        with pytest.raises(StorageFailed, match="were deleted, truncated or replaced"):
+        with pytest.raises(StorageFailed, match="another has taken its name"):
             db.put("refused", {}, collection="Notes")
     assert ids_after_a_crash(tmp_path / "db", tmp_path / "copy") == {"kept"}
 
