@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -18,7 +21,7 @@ from pynori.cli.terminal import end, say
 from pynori.client.backend import ServerBackend
 from pynori.client.tls import token_of, variable_of
 from pynori.documents.transfer import read_parcel
-from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
+from pynori.errors import AlreadyExists, BadRequest, OperationFailed
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.runtime.net.address import host_and_path, is_secure
 from pynori.security.keys import Key
@@ -64,21 +67,50 @@ def command(source: str, target: str, in_the_clear: bool, target_token: str | No
         database_at(source) as origin,
         database_at(target, create=True, find_key=target_key, token=target_token) as copy,
     ):
-        if read_parcel(copy.backend.parcel_after(0)).last_etag:
-            raise AlreadyExists(f"{target} has already been written to. Copy to a new database.")
-        try:
+        _refuse_used_target(origin.backend, copy.backend, target)
+        with _reporting_incomplete(target):
             copy_items(origin.backend, copy.backend)
             index_count, refusals = _copy_indexes(origin.backend, copy.backend)
-        except PynoriError as error:
-            error.add_note(f"{target} is not complete. Delete it, and copy again.")
-            raise
-        count = sum(count for name, count in copy.collections().items() if name != "@hilo")
-        notes = copy_configurations(origin.backend, copy.backend) + describe_omissions(origin.backend)
+            count = _count_documents(copy.backend)
+            notes = copy_configurations(origin.backend, copy.backend)
+        notes += describe_omissions(origin.backend)
     say(f"Copied to {target}. Documents: {count:,}. Indexes: {index_count}.")
     for note in notes:
         say(note)
     if refusals:
         end(exit_codes.PARTLY_DONE, "\n".join(refusals))
+
+
+def _count_documents(backend: Backend) -> int:
+    return sum(count for name, count in backend.collections().items() if name != "@hilo")
+
+
+def _refuse_used_target(source: Backend, target: Backend, target_name: str) -> None:
+    """Raise AlreadyExists if the target has ever been written to, as by a copy that was killed without a word."""
+    if not read_parcel(target.parcel_after(0)).last_etag:
+        return
+    raise AlreadyExists(
+        f"{target_name} has already been written to, so nothing was copied. "
+        f"Documents: {_count_documents(source):,} in the source, {_count_documents(target):,} in the target.\n"
+        "If an earlier copy to it was interrupted, it is incomplete even with equal counts, because indexes, unique "
+        "fields and schemas come last. In that case delete it, and copy again. Otherwise copy to a new database."
+    )
+
+
+@contextmanager
+def _reporting_incomplete(target_name: str) -> Iterator[None]:
+    """Say that the target is incomplete if an error, Ctrl-C or SIGTERM ends the block."""
+    advice = f"{target_name} is incomplete. Do not use it: delete it, and copy again."
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    except KeyboardInterrupt:
+        end(exit_codes.INTERRUPTED, f"interrupted. {advice}")
+    except Exception as error:
+        error.add_note(advice)
+        raise
+    finally:
+        signal.signal(signal.SIGTERM, previous_handler)
 
 
 def _refuse_shared_token(source: str, target: str) -> None:

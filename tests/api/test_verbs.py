@@ -4,6 +4,8 @@ import csv
 import io
 import json
 import random
+import signal
+from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
 
@@ -12,9 +14,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 import pynori
-from pynori.cli import exit_codes
+from pynori.api.backend import Backend
+from pynori.cli import copy_items, exit_codes
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
+from pynori.documents.transfer import Parcel
 from pynori.errors import DuplicateValue
 from pynori.parts.assembly import CONFIGURATIONS
 
@@ -79,6 +83,26 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     run("copy", tmp_path / "back", f"{url}-again")
     with HttpClient(server) as client:
         assert client.request("GET", f"/databases/{name}-again/{PHOTO}") == content
+
+
+@pytest.mark.parametrize("interruption", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_copy_does_not_look_complete(
+    tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch, interruption: signal.Signals
+) -> None:
+    with pynori.open(tmp_path / "db") as db:
+        db.collection("Rows").put_many({"n": n} for n in range(3))
+        read_parcels = copy_items._read_parcels
+
+        def interrupt_after_one_parcel(source: Backend) -> Iterator[Parcel]:
+            yield next(read_parcels(source))
+            db.collection("Rows").put({"n": 3})
+            signal.raise_signal(interruption)
+
+        monkeypatch.setattr(copy_items, "_read_parcels", interrupt_after_one_parcel)
+        first = run("copy", db.directory, url, code=exit_codes.INTERRUPTED).output
+    assert f"{url} is incomplete" in first and "delete it, and copy again" in first
+    second = run("copy", tmp_path / "db", url, code=exit_codes.CONFLICT).output
+    assert "nothing was copied. Documents: 4 in the source, 3 in the target." in second
 
 
 def configurations_of(place: Path | str) -> dict[str, object]:
