@@ -145,6 +145,8 @@ nav:
           - cdc-rules.md
           - cluster-rules.md
           - strong-requests.md
+          - recovery-rules.md
+          - sharding-rules.md
           - sharding-features.md
           - eventual-shards.md
       - Languages:
