@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -101,14 +102,25 @@ def _refuse_used_target(source: Backend, target: Backend, target_name: str) -> N
 def _reporting_incomplete(target_name: str) -> Iterator[None]:
     """Say that the target is incomplete if an error, Ctrl-C or SIGTERM ends the block."""
     advice = f"{target_name} is incomplete. Do not use it: delete it, and copy again."
-    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        yield
+        with _sigterm_as_interrupt():
+            yield
     except KeyboardInterrupt:
         end(exit_codes.INTERRUPTED, f"interrupted. {advice}")
     except Exception as error:
         error.add_note(advice)
         raise
+
+
+@contextmanager
+def _sigterm_as_interrupt() -> Iterator[None]:
+    """Let SIGTERM raise KeyboardInterrupt in the block. Only the main thread receives signals."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
     finally:
         signal.signal(signal.SIGTERM, previous_handler)
 
