@@ -22,11 +22,12 @@ from typing import Any, BinaryIO
 import msgspec
 
 from pynori import limits
-from pynori.api.column_kinds import item_kind, kinds_within, member_kind
+from pynori.api.column_kinds import current_mark, item_kind, kinds_within, member_kind
 from pynori.api.column_notes import ColumnNotes, copy_labels
 from pynori.api.columns import columns_of, fields_of, json_text, with_ids
 from pynori.api.document import METADATA, decode
 from pynori.api.mapping import shapes
+from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.vector import as_vector
 from pynori.api.values import plain
 from pynori.errors import InvalidArgument
@@ -38,7 +39,7 @@ try:
 except ImportError as error:
     raise ImportError("tables need pyarrow: pip install 'pynori[tables]'", name="pyarrow") from error
 
-from pynori.api.arrow_cells import cells_of  # It needs pyarrow too.
+from pynori.api.arrow_cells import cells_of, check_finite  # It needs pyarrow too.
 
 SAMPLE_ROWS = 500
 NESTING_MAX = 20  # deeper values become JSON text, since readers of Arrow refuse deep schemas
@@ -117,6 +118,8 @@ def _table_by_sampled_schema(documents: Sequence[msgspec.Raw], kind: Any) -> Any
         raise TypeError("a document may lack a field that has a default")
     if any(name[1:].endswith("@class") for name in columns):
         raise TypeError("the dtype of an array is no column")
+    if CLASS in columns and any(current_mark(kind, mark) != mark for mark in columns[CLASS].unique().to_pylist()):
+        raise TypeError("a document has a former mark")
     for chunk in (chunk for column in columns.values() for chunk in column.chunks):
         _check_exact(chunk)
     metadata = parsed.select([name for name in parsed.column_names if name == METADATA]).flatten()
@@ -318,7 +321,7 @@ def _rows_with_objects(frame: Any) -> Iterator[dict[str, Any]]:
     """Yield the rows of a Polars frame with Python objects, of which its Arrow export has only the addresses."""
     for part in frame.iter_slices(limits.PUT_MANY_DOCUMENTS):
         columns = [
-            list(map(_cell, column.to_list()))
+            check_finite(column.name, list(map(_cell, column.to_list())))
             if column.dtype == loaded("polars", "Object")
             else cells_of(column.name, column.to_arrow())
             for column in part.get_columns()
@@ -399,9 +402,8 @@ def _pandas_cells(column: Any) -> list[Any]:
     """Return the cells of a pandas column as Python values, with None for the missing ones."""
     if not str(column.dtype).startswith(("object", "period", "interval", "category")):
         return cells_of(str(column.name), pa.array(column, from_pandas=True))
-    return [
-        None if is_missing else _cell(cell) for cell, is_missing in zip(column.tolist(), column.isna(), strict=True)
-    ]
+    pairs = zip(column.tolist(), column.isna(), strict=True)
+    return check_finite(str(column.name), [None if is_missing else _cell(cell) for cell, is_missing in pairs])
 
 
 def _cell(value: Any) -> Any:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Collection, Iterator
 from contextlib import suppress
+from types import NoneType
 from typing import Any
 
 import pyarrow as pa
 
 from pynori.api.precise_times import duration_of, with_nanoseconds
 from pynori.errors import InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
 
 # The extension types whose storage is meaningless without the library that has exported them.
 _OPAQUE_EXTENSIONS = ("arrow.opaque", "pandas.period")
@@ -19,6 +22,38 @@ _UNITS_PER_DAY = {"s": 86_400, "ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns":
 def cells_of(name: str, column: Any) -> list[Any]:
     """Return the cells of the column with this name. Raises InvalidArgument."""
     types = list(_types_within(column.type))
+    cells = _convert(name, column, types)
+    return check_finite(name, cells) if any(map(pa.types.is_floating, types)) else cells
+
+
+def check_finite(name: str, cells: list[Any]) -> list[Any]:
+    """Return the cells of a column, with a warning if they have an infinite float."""
+    if _has_infinity(cells):
+        warn_caller(
+            f"the column '{name}' has infinite numbers, which JSON cannot hold. Where they are written, they become "
+            "null or are refused by the class.",
+            UserWarning,
+        )
+    return cells
+
+
+def _has_infinity(values: Collection[Any]) -> bool:
+    types = set(map(type, values))
+    if types <= {float, NoneType}:  # the fast path for a column or a list of floats
+        return math.inf in values or -math.inf in values
+    if types.isdisjoint((float, dict, list, tuple)):
+        return False
+    for value in values:
+        if isinstance(value, float) and math.isinf(value):
+            return True
+        if isinstance(value, dict | list | tuple) and _has_infinity(
+            value.values() if isinstance(value, dict) else value
+        ):
+            return True
+    return False
+
+
+def _convert(name: str, column: Any, types: list[Any]) -> list[Any]:
     for kind in types:
         if getattr(kind, "extension_name", "") in _OPAQUE_EXTENSIONS:
             raise InvalidArgument(

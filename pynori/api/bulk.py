@@ -533,6 +533,7 @@ class BulkPut:
             new_ids = iter(self._new_ids(keys.count(None)))
         if self._table is not None:
             self._table.note_documents(stored_by_key)
+            self._table.note_objects(values[0], stored_by_key.values())
         backend = documents.database.backend
         transaction = backend.transaction(checks)
         written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.

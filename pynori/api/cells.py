@@ -31,6 +31,7 @@ Row = dict[str, Any]
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _decode_spellings = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 _BELOW_MICROSECONDS = re.compile(r"\.\d{6}(\d{1,3})")
+_TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d.*)?")  # Python also parses codes such as 2026-01-02-10.
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT_INTEGERS_END = 2**53  # of floats
 
@@ -48,6 +49,9 @@ class ColumnTypes(Protocol):
 
     def has_integers(self, path: Path) -> bool: ...
 
+    def is_declared_string(self, path: Path) -> bool:
+        """Return whether the class has strings at a path, whose spelling counts even if they look like timestamps."""
+
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
         """Return the stored JSON behind the cell of the original that a document's new cell is a copy of, or None."""
 
@@ -61,9 +65,9 @@ def is_same_cell(cell: Any, read: Any, is_in_list: bool = False) -> bool:
     if isinstance(cell, list) and isinstance(read, list):
         pairs = zip(cell, read, strict=True)
         return len(cell) == len(read) and all(is_same_cell(item, read_item, True) for item, read_item in pairs)
-    if isinstance(cell, date | PreciseTime) and isinstance(read, date | PreciseTime):
+    if (type(cell) is not str or type(read) is not str) and _is_time(cell) and _is_time(read):
         is_comparable = is_in_list or _has_zone(cell) == _has_zone(read)  # A list in pandas loses its time zone.
-        return is_comparable and _instant(cell) == _instant(read)
+        return is_comparable and _is_same_instant(cell, read)
     if type(cell) is int and isinstance(read, date | PreciseTime):
         return cell == _instant(read)
     if type(cell) is float and type(read) in (int, Decimal):
@@ -86,10 +90,22 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
         return _merge_object(text if isinstance(value, dict) else None, cell, path, types, is_in_place)
     if isinstance(cell, list):
         return _merge_list(text if isinstance(value, list) else None, cell, path, types, is_in_place)
+    if type(cell) is str and cell != value and types.is_declared_string(path):
+        return cell
     if text is not None and _shows(cell, value, text):
         return text
-    is_whole = type(cell) is float and cell.is_integer() and abs(cell) < _EXACT_INTEGERS_END
-    return int(cell) if is_whole and (type(value) is int or types.has_integers(path)) else cell
+    if type(value) is int and type(cell) is float and min(abs(value), abs(cell)) >= _EXACT_INTEGERS_END:
+        warn_caller(
+            f"the column '{path[0]}' has floats in the place of integers that are too large for them, so its edited "
+            "cells may be rounded. Keep it as integers, as to_pandas() of the results does.",
+            UserWarning,
+        )
+    return int(cell) if is_exact_integer(cell) and (type(value) is int or types.has_integers(path)) else cell
+
+
+def is_exact_integer(cell: Any) -> bool:
+    """Return whether a cell is a float that stands for exactly one integer, as in a pandas column with nulls."""
+    return type(cell) is float and cell.is_integer() and abs(cell) < _EXACT_INTEGERS_END
 
 
 class StoredLeaves:
@@ -246,14 +262,27 @@ def outline_of(value: Any) -> Hashable:
 
 def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
     """Return whether a table would show a stored scalar as this cell. `text` is its JSON, and `value` that decoded."""
-    if isinstance(cell, date | PreciseTime):
-        return isinstance(value, str) and _instant(cell) == _instant(value) and _has_zone(cell) <= _has_zone(value)
+    if isinstance(cell, date | PreciseTime) or (_is_time(cell) and _is_time(value)):
+        return isinstance(value, str) and _is_same_instant(cell, value) and _has_zone(cell) <= _has_zone(value)
     if type(cell) is int and isinstance(value, str):
         return cell == _instant(value)
     if type(value) in (int, float) and type(cell) in (int, float, Decimal):
         number = Decimal(bytes(text).decode())
         return bool(cell == (float(number) if type(cell) is float else number))
     return bool(cell == value) if type(cell) is type(value) else json_of(cell) == text
+
+
+def _is_time(cell: Any) -> bool:
+    """Return whether a cell is a date or a timestamp, or the string of one, as after a trip through a CSV file."""
+    return isinstance(cell, date | PreciseTime) or (type(cell) is str and _TIMESTAMP.fullmatch(cell) is not None)
+
+
+def _is_same_instant(cell: date | str, read: date | str) -> bool:
+    """Return whether a cell has the instant that was read, with its nanoseconds or, as DuckDB has it, without them."""
+    instant = _instant(read)
+    if not isinstance(instant, int):
+        return _instant(cell) == instant
+    return _instant(cell) in (instant, instant - instant % 1_000)
 
 
 def _instant(value: date | str) -> Hashable:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Any, NewType, Union, cast, get_args
 
 from pynori.api.mapping import shapes
+from pynori.api.mapping.history import marks_of
+from pynori.api.mapping.marks import sole_shape_marked
 
 
 def classes_of(kind: Any) -> list[shapes.Shape]:
@@ -27,6 +29,19 @@ def item_kind(kind: Any) -> Any:
     """Return the annotation that covers all items of the sequences that `kind` describes."""
     sequences = filter(shapes.is_sequence, shapes.options_of(kind))
     return _union([item for option in sequences for item in get_args(shapes.bare(option)) if item is not ...])
+
+
+def declares_string(kind: Any, path: Iterable[str | None]) -> bool:
+    """Return whether an annotation has strings at a path, which has None for the items of a list."""
+    for step in path:
+        kind = item_kind(kind) if step is None else member_kind(kind, step)
+    return any(shapes.is_a(option, str) for option in shapes.options_of(kind))
+
+
+def current_mark(kind: Any, mark: Any) -> Any:
+    """Return the present mark of the class that has or had a mark. Any other value is returned as it is."""
+    shape = sole_shape_marked(classes_of(kind), mark) if isinstance(mark, str) else None
+    return mark if shape is None else marks_of(shape.of)[0]
 
 
 def _union(kinds: list[Any]) -> Any:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
 
+from pynori.api.cells import Path, Row, values_at
 from pynori.api.document import members_of
 from pynori.api.mapping.origins import is_object
-from pynori.api.mapping.shapes import FieldShape, Shape, options_of, shape_of
+from pynori.api.mapping.shapes import FieldShape, Shape, is_mapping, options_of, shape_of
 from pynori.errors import InvalidArgument
 
 Names = tuple[str, ...]  # of nested properties, the outermost first
@@ -29,6 +30,39 @@ def _field_named(classes: Iterable[Shape], name: str) -> FieldShape | None:
     fields += [field for shape in family for field in shape.renamed if name in field.other_names]
     fields += [shape.by_attribute[name] for shape in family if name in shape.by_attribute]
     return fields[0] if fields else None
+
+
+def is_nested_field(classes: Iterable[Shape], column: str) -> bool:
+    """Return whether a column's name is not that of a field, and leads by dots into a field that holds objects."""
+    root, dot, _ = column.partition(".")
+    field = _field_named(classes, root) if dot and _field_named(classes, column) is None else None
+    return field is not None and any(shape_of(kind) or is_mapping(kind) for kind in options_of(field.kind))
+
+
+def split_path(path: Path) -> Path:
+    """Return a path within a flattened column, such as `address.city`, as a path within its top-level property."""
+    return *str(path[0]).split("."), *path[1:]
+
+
+def cell_in(row: Row, column: str) -> Any:
+    """Return the cell of a row, or the part of a cell that flattening would put into a column, or None."""
+    if column in row or "." not in column:
+        return row.get(column)
+    return next(iter(values_at([row], split_path((column,)))), None)
+
+
+def nest_cells(row: Row, resolve: Callable[[str], Names]) -> Row:
+    """Return the properties of a new document. A null replaces no value, and creates no object around itself."""
+    paths = {column: resolve(column) for column in row}
+    filled = [paths[column] for column, cell in row.items() if cell is not None]
+    occupied = {path[:length] for path in filled for length in range(1, len(path) + 1)}
+    objects = {(), *(path[:length] for path in filled for length in range(len(path)))}
+    values: Row = {}
+    for column, cell in row.items():
+        path = paths[column]
+        if cell is not None or (path[:-1] in objects and path not in occupied):
+            values[path[0]] = with_value_at(values.get(path[0]), path[1:], cell, column)
+    return values
 
 
 def text_at(text: msgspec.Raw | None, names: Sequence[str]) -> msgspec.Raw | None:

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.api.column_kinds import may_have_decimals, member_kind
+from pynori.api.column_kinds import current_mark, may_have_decimals, member_kind
 from pynori.api.document import METADATA, decode, members_of
 from pynori.api.mapping import dumpers, shapes
 from pynori.api.mapping.marks import CLASS
@@ -61,7 +61,15 @@ def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, l
         for name, values in stored_columns.items()
         if name not in declared_columns and not name[1:].endswith(CLASS)
     }
+    if CLASS in columns and fields:
+        columns[CLASS] = _with_current_marks(kind, columns[CLASS])
     return with_ids(ids, columns) if any(ids) else columns
+
+
+def _with_current_marks(kind: Any, marks: list[Any]) -> list[Any]:
+    """Return a column of marks with the present mark of each class in the place of a former one."""
+    current = {mark: current_mark(kind, mark) for mark in {mark for mark in marks if isinstance(mark, str)}}
+    return [current[mark] if isinstance(mark, str) else mark for mark in marks]
 
 
 def _complete_column(

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from pynori.api.cells import ColumnTypes, Row, exact_value, is_same_cell, is_shown_inexactly, merge_cell, outline_of
+from pynori.api.column_paths import cell_in, text_at
 from pynori.api.document import members_of
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 
@@ -49,8 +50,8 @@ class CopiedCells:
     def _index_column(self, column: str) -> dict[Hashable, msgspec.Raw | None]:
         texts = defaultdict(list)
         for row, document in self._rows.values():
-            if row.get(column) is not None:
-                texts[outline_of(row[column])].append(_text_of(document, column))
+            if (cell := cell_in(row, column)) is not None:
+                texts[outline_of(cell)].append(_text_of(document, column))
         return {outline: _sole_value(alike) for outline, alike in texts.items()}
 
 
@@ -68,7 +69,7 @@ def _sole_value(texts: list[msgspec.Raw]) -> msgspec.Raw | None:
 
 
 def _text_of(document: bytes, name: str) -> msgspec.Raw:
-    return members_of(document).get(name) or msgspec.Raw(b"null")
+    return members_of(document).get(name) or text_at(msgspec.Raw(document), name.split(".")) or msgspec.Raw(b"null")
 
 
 def _has_offset(cell: Any) -> bool:

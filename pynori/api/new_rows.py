@@ -1,24 +1,28 @@
 """Turns a row into the values to store, by undoing what a table does to give all rows one type.
 
 A table pads an object with nulls for the properties of other rows, widens the integers of a tuple, and has JSON text
-for mixed values. Only the class and the table's labels say where that has happened.
+for mixed values. A program may also have flattened its objects. Only the class and the table's labels say where
+that has happened.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import cache
+from functools import cache, partial
+from itertools import chain
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
 
-from pynori.api.cells import Path, Row, decode_edited, is_json, values_at
+from pynori.api.cells import Path, Row, decode_edited, is_exact_integer, is_json, values_at
 from pynori.api.column_kinds import classes_of, family_of, kinds_within
 from pynori.api.column_notes import labelled_paths
+from pynori.api.column_paths import is_nested_field, nest_cells, split_path
 from pynori.api.mapping import shapes
 from pynori.api.mapping.marks import CLASS, sole_shape_marked
 from pynori.runtime.reporting.callers import warn_caller
@@ -42,14 +46,33 @@ class NewRows:
         self._has_tuples = any(map(_may_be_widened, kinds))
         self._has_padding = any(map(_may_be_padded, kinds))
         self._warned: set[tuple[str, str]] = set()
-        self.is_needed = bool(self._json_paths or self._doubtful_paths) or self._has_tuples or self._has_padding
+        self._is_nested_field = cache(partial(is_nested_field, classes_of(kind)))
+        self.object_names: set[str] = set()  # of further properties that are known to hold objects
+        self._is_changed_by_table = (
+            bool(self._json_paths or self._doubtful_paths) or self._has_tuples or self._has_padding
+        )
+
+    def restore_all(self, rows: Iterator[Row]) -> Iterator[Row]:
+        """Yield the values that the rows stand for. The first row tells whether the table has flattened columns."""
+        for first in rows:
+            is_needed = self._is_changed_by_table or any(map(self.is_flattened, first))
+            all_rows = chain([first], rows)
+            yield from map(self.restore, all_rows) if is_needed else all_rows
+
+    def is_flattened(self, column: str) -> bool:
+        """Return whether the dots in a column's name lead into an object, rather than being part of a name."""
+        return "." in column and (self._is_nested_field(column) or column.partition(".")[0] in self.object_names)
 
     def restore(self, row: Row) -> Row:
         """Return the value that a row stands for."""
-        if self._has_tuples or (self._has_padding and _has_nulls(row)):
-            row = self.as_declared(row, self._kind, "")
+        flattened = {name for name in row if self.is_flattened(name) and row.get(name.partition(".")[0]) is None}
+        value = (
+            nest_cells(row, lambda name: tuple(name.split(".")) if name in flattened else (name,)) if flattened else row
+        )
+        if self._has_tuples or (self._has_padding and _has_nulls(value)):
+            value = self.as_declared(value, self._kind, "")
         for path in self._json_paths:
-            row = _decode_at(row, path)
+            value = _decode_at(value, split_path(path) if path[0] in flattened else path)
         for path in self._doubtful_paths:
             if any(map(is_json, values_at([row], path))):
                 self._warn(
@@ -57,7 +80,7 @@ class NewRows:
                     "had JSON text, but was edited, filtered or sorted, so new documents get its cells as strings. "
                     "To store the values, decode them with json.loads().",
                 )
-        return row
+        return value
 
     def _warn(self, column: str, problem: str) -> None:
         if (column, problem) not in self._warned:
@@ -116,7 +139,9 @@ class NewRows:
 
 def without_padding(cell: Any, kind: Any, column: str) -> Any:
     """Return an edited cell of a field with the annotation `kind`, without padding nulls or widened integers."""
-    return NewRows(Any).as_declared(cell, kind, column) if isinstance(cell, dict | list) else cell
+    if isinstance(cell, dict | list):
+        return NewRows(Any).as_declared(cell, kind, column)
+    return int(cell) if is_exact_integer(cell) and shapes.sole(kind) is int else cell
 
 
 def _may_be_widened(kind: Any) -> bool:

@@ -25,8 +25,9 @@ from pynori.api.cells import (
     omitted_names,
     values_at,
 )
+from pynori.api.column_kinds import current_mark, declares_string
 from pynori.api.column_notes import labelled_paths
-from pynori.api.column_paths import Names, current_names, refuse_overlaps, text_at, with_value_at
+from pynori.api.column_paths import Names, current_names, refuse_overlaps, split_path, text_at, with_value_at
 from pynori.api.copied_cells import has_kept_parts
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
@@ -35,7 +36,7 @@ from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS
 from pynori.api.mapping.merging import merged_text
 from pynori.api.mapping.microseconds import without_nanoseconds
-from pynori.api.mapping.origins import Origin
+from pynori.api.mapping.origins import Origin, is_object
 from pynori.api.mapping.reading_back import shown_text
 from pynori.api.mapping.vector import as_vector
 from pynori.api.models import DICTS, Key, Model, field_loader
@@ -100,6 +101,16 @@ class RowTarget:
         """Return whether another version of the document, given as JSON, has the same value in a column."""
         return exact_value(self.for_version(text).text_of(column)) == exact_value(self.text_of(column))
 
+    def without_flattened_nulls(self, row: Row) -> Row:
+        """Drop the nulls that flattening leaves in an object's own column, beside the columns of its properties."""
+        paths = (self._path_of(column) for column in row if "." in column)
+        parents = {path[:length] for path in paths for length in range(1, len(path))}
+        return (
+            {name: cell for name, cell in row.items() if cell is not None or self._path_of(name) not in parents}
+            if parents
+            else row
+        )
+
     def changes_for(self, row: Row) -> Row:
         """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""
         changes = {}
@@ -112,10 +123,14 @@ class RowTarget:
             if name == METADATA or is_id:
                 continue
             stored_text = self.members.get(name)
-            value = self._merge(name, stored_text, cell)
-            if stored_text is not None and value is stored_text:
+            if name == CLASS:
+                cell = current_mark(self._model.kind, cell)
+                if stored_text is not None and cell == current_mark(self._model.kind, decode(stored_text)):
+                    continue
+            if stored_text is not None and (value := self._merge(name, stored_text, cell)) is stored_text:
                 continue
-            if (text := self.text_of(name)) is not stored_text:
+            text = self.text_of(name)
+            if text is None or text is not stored_text:
                 value = self._merge(name, text, cell)
             if value is not text:
                 changes[name] = value if self._is_vector(name) else self._restore(name, cell, value)
@@ -250,6 +265,16 @@ def _has_stored_parts(value: Any) -> bool:
     return isinstance(value, msgspec.Raw)
 
 
+def string_test(model: Model[Any]) -> Callable[[Path], bool]:
+    """Return the function that implements `ColumnTypes.is_declared_string` for a collection."""
+
+    @cache
+    def is_declared_string(path: Path) -> bool:
+        return declares_string(model.kind, path) or declares_string(model.kind, split_path(path))
+
+    return is_declared_string
+
+
 class CollectionTypes:
     """The `ColumnTypes` of a table without an original. Each column is queried at its first use."""
 
@@ -259,6 +284,7 @@ class CollectionTypes:
         self._json_paths = labelled_paths(table, allows_edits=True)
         self._documents = documents
         self._is_mixed = cache(self._query_is_mixed)
+        self._is_declared_string = string_test(documents.model)
 
     def has_json_text(self, path: Path) -> bool:
         return path in self._json_paths
@@ -268,6 +294,9 @@ class CollectionTypes:
 
     def has_integers(self, path: Path) -> bool:
         return False
+
+    def is_declared_string(self, path: Path) -> bool:
+        return self._is_declared_string(path)
 
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
         return None
@@ -292,10 +321,24 @@ class RoundTrip:
         self._documents = documents
         self._column = column
         self._types = CollectionTypes(documents, table)
-        self._resolve = cache(lambda name: current_names(documents.model.shapes, [name]))
+        self._resolve = cache(self._find_path)
         self._warns = not overwrite
         self._has_existing = False  # whether any row so far has had a document
         self._missing_id = ""  # the id of a row that looks as if it was read, and has no document
+
+    def _find_path(self, column: str) -> Names:
+        names = column.split(".") if self.new_rows.is_flattened(column) else [column]
+        return current_names(self._documents.model.shapes, names)
+
+    def note_objects(self, row: Row, documents: Iterable[Stored | None]) -> None:
+        """Take a column such as `address.city` for a nested field if a document to replace has an object `address`."""
+        roots = {column.partition(".")[0] for column in row if "." in column} - self.new_rows.object_names
+        if not roots:
+            return
+        for stored in filter(None, documents):
+            members = members_of(stored.json)
+            self.new_rows.object_names |= {root for root in roots & members.keys() if is_object(members[root])}
+        self._resolve.cache_clear()
 
     def body_over(self, stored: Stored, row: Row) -> bytes:
         """Return the JSON to store for a row that replaces a document. Raises InvalidArgument.
@@ -303,7 +346,7 @@ class RoundTrip:
         A property that has no column is dropped, as by any put.
         """
         target = RowTarget(self._documents.model, stored, self._types, self._resolve)
-        changes = target.changes_for(row)
+        changes = target.changes_for(target.without_flattened_nulls(row))
         members = target.members_for(row)
         if names := changes.keys() or target.members.keys() - members.keys():
             self._warn(f"overwrites '{min(names)}' of the document '{stored.id}'")

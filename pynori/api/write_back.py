@@ -22,7 +22,7 @@ from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
 from pynori.api.bulk import BulkPut, Chunk, key_in
 from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
-from pynori.api.column_paths import Names, current_names, with_value_at
+from pynori.api.column_paths import Names, cell_in, current_names, nest_cells, split_path
 from pynori.api.columns import json_text
 from pynori.api.copied_cells import CopiedCells
 from pynori.api.document import ID_COLUMNS, decode
@@ -33,7 +33,7 @@ from pynori.api.names import folded
 from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
-from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget
+from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, string_test
 from pynori.api.row_identity import (
     WriteRecord,
     WrittenCells,
@@ -69,8 +69,7 @@ def put_table(
             other_names = {} if id is None else _other_names(documents)
             rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
         if id is None:
-            new_rows = NewRows(documents.model.kind, table)
-            values = map(new_rows.restore, rows) if new_rows.is_needed else rows
+            values = NewRows(documents.model.kind, table).restore_all(rows)
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
         if columns is None and original is None:
             return BulkPut(documents, id, RoundTrip(documents, id, table, overwrite), rows, False).run()
@@ -142,10 +141,23 @@ class Original:
         self._copied: dict[str | None, str] = {}  # for a new column, the one that it is a copy of
         self._copied_cells = CopiedCells(self._read_texts, self)
         self._is_mixed = cache(self._find_is_mixed)
-        self._types_at = cache(lambda path: set(map(type, values_at(rows, path))))
+        self._is_declared_string = string_test(documents.model)
+        self._types_at = cache(lambda path: set(map(type, values_at(rows, self._place_of(path)))))
 
     def row_of(self, key: Key) -> Row | None:
         return self._rows.get(_name_of(key))
+
+    def _place_of(self, path: Path) -> Path:
+        """Return the path in the original's rows for one in the edited table, which may have been flattened."""
+        return path if path[0] in self._columns else split_path(path)
+
+    def has_cell(self, key: Key, column: str, cell: Any) -> bool:
+        """Return whether a cell is the one that was read, or the value that it stands for as JSON text."""
+        read = cell_in(self.row_of(key) or {}, column)
+        if is_same_cell(cell, read):
+            return True
+        is_decoded = is_json(read) and not is_json(cell) and self.has_json_text((column,))
+        return is_decoded and is_same_cell(cell, decode(read.encode()))
 
     def is_projection(self, column: str) -> bool | None:
         """Return whether a query has selected a column, or None if that is not known."""
@@ -168,7 +180,7 @@ class Original:
         text = self._texts.get(_name_of(key))
         if text is not None and not (metadata := metadata_of(text)).is_projection:
             return metadata.change_vector == target.stored.change_vector or target.agrees_with(text, name)
-        return not target.changes_for({name: (self.row_of(key) or {}).get(name)})
+        return not target.changes_for({name: cell_in(self.row_of(key) or {}, name)})
 
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
         return self._copied_cells.find(folded(id), column, cell)
@@ -188,6 +200,9 @@ class Original:
     def has_integers(self, path: Path) -> bool:
         return self._types_at(path) == {int}
 
+    def is_declared_string(self, path: Path) -> bool:
+        return self._is_declared_string(path)
+
     def has_json_text(self, path: Path) -> bool:
         return self._is_mixed((self._copied.get(path[0], path[0]), *path[1:]))
 
@@ -196,11 +211,11 @@ class Original:
 
     def _find_is_mixed(self, path: Path) -> bool:
         """Return whether all cells at a path are JSON, and stand for other values than those very strings."""
-        cells = values_at(self._rows.values(), path)
+        cells = values_at(self._rows.values(), self._place_of(path))
         if not cells or not all(map(is_json, cells)):
             return False
         texts = set(cells)
-        values = values_at(self._decoded_documents, path)
+        values = values_at(self._decoded_documents, path) or values_at(self._decoded_documents, split_path(path))
         return any(not isinstance(value, str) or (value not in texts and json_text(value) in texts) for value in values)
 
     @cached_property
@@ -354,12 +369,11 @@ class WriteBack(BulkPut):
                 raise self._documents.missing(key)
             if self._original.row_of(key) is not None or folded(id) in self._record.confirmed:
                 raise ConcurrencyError(f"document '{id}' was deleted after it was read", document_id=id)
-        values: Row = {}
-        for name, cell in row.items():
-            root, *inner = self._resolve(name)
-            value = self._types.find_copied(id, name, cell) or merge_cell(None, cell, (name,), self._types)
-            if value is not None or inner or root not in values:
-                values[root] = with_value_at(values.get(root), inner, value, name)
+        cells = {
+            name: self._types.find_copied(id, name, cell) or merge_cell(None, cell, (name,), self._types)
+            for name, cell in row.items()
+        }
+        values = nest_cells(cells, self._resolve)
         members = dict(self._documents.model.members(self._new_rows.restore(values)))
         if self._id_column in ID_COLUMNS and "/" in str(key):
             members.pop(self._id_column, None)
@@ -368,6 +382,7 @@ class WriteBack(BulkPut):
     def _cells_to_write(self, key: Key, row: Row, target: RowTarget) -> Row:
         """Return the cells of a row that are to be written. Raises ConcurrencyError and InvalidArgument."""
         original = self._original
+        row = target.without_flattened_nulls(row)
         cells = {name: cell for name, cell in row.items() if name != self._id_column}
         if original is None:
             return cells
@@ -376,7 +391,7 @@ class WriteBack(BulkPut):
 
         def is_edited(name: str, cell: Any) -> bool:
             if name not in written:
-                return not is_same_cell(cell, read.get(name))
+                return not original.has_cell(key, name, cell)
             return self._overwrite or bool(target.for_version(written[name]).changes_for({name: cell}))
 
         edited = {name: cell for name, cell in cells.items() if is_edited(name, cell)}
@@ -441,7 +456,7 @@ def _check_edits(original: Original, key: Key, edited: Row, written: dict[str, b
                 f"or pass overwrite=True to write the field '{name}'."
             )
     for name, cell in edited.items():
-        if name in written and read is not None and is_same_cell(cell, read.get(name)):
+        if name in written and read is not None and original.has_cell(key, name, cell):
             raise ConcurrencyError(
                 f"'{name}' of the document '{id}' was already written with this original, and has its old value in "
                 "the table. Leave it out with columns=, or pass overwrite=True to undo that write.",
