@@ -58,6 +58,14 @@ def test_the_last_migration_does_not_run_twice_when_it_is_renamed_and_the_older_
         memory.migrate([Migration("twice", rows, double)])
 
 
+def test_the_only_migration_is_not_edited_and_renamed_in_silence(memory):
+    rows = fill(memory, 1)
+    memory.migrate([Migration("double", rows, double)])
+    with pytest.raises(UserWarning, match="none of the recorded migrations, such as 'double'"):
+        memory.migrate([Migration("twice", rows, lambda row: double(row))])
+    assert numbers_in(memory, "Rows") == [2]
+
+
 def test_a_half_done_migration_does_not_begin_again_under_a_new_name(memory, half_done):
     with pytest.raises(InvalidArgument, match="name='double'"):
         half_done.migrate(double, name="retry")

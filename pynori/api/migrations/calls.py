@@ -11,7 +11,7 @@ from typing import Any, Final
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
-from pynori.api.migrations.former_names import admit_single, check_collection
+from pynori.api.migrations.former_names import admit_single, check_collection, warn_of_unrelated_list
 from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
@@ -39,6 +39,8 @@ def migrate_all(
         if not record.finished:
             check_collection(database.backend, migration)
     validate_order(database.backend, order)
+    if all(record == Record() for record in records.values()):
+        warn_of_unrelated_list(database.backend, order)
     reports = (_rehearse if dry_run else _run)(database, records, option)
     changes = {(migration.collection, migration.name): migration.change for migration in order}
     for report in reports:

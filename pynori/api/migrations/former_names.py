@@ -7,6 +7,7 @@ fingerprints of the function, which a record has from its start, and the *forwar
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from pynori.api.backend import Backend, Command
@@ -14,6 +15,7 @@ from pynori.api.document import body_of, decode
 from pynori.api.migrations.definitions import Migration
 from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.history import MIGRATIONS, Record, is_renamed, key_of, read_history, record_id
+from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
@@ -59,6 +61,25 @@ def check_collection(backend: Backend, migration: Migration) -> None:
     if not _has_documents(backend, old_name):
         raise InvalidArgument(message)
     warn_caller(message, UserWarning)
+
+
+def warn_of_unrelated_list(backend: Backend, migrations: Sequence[Migration]) -> None:
+    """Warn if a list shares nothing with an earlier one for its collections, so that no order can reveal a new name."""
+    history = read_history(backend)
+    listed_keys = set(map(key_of, migrations))
+    if any(key_of(state) in listed_keys for state, _ in history):
+        return
+    # The last one for each collection remains.
+    former_names = {folded(state.collection): state.name for state, record in history if record.position}
+    for migration in migrations:
+        former_name = former_names.get(folded(migration.collection))
+        if former_name is not None and not isinstance(migration.change, Rename):
+            message = (
+                f"the list has none of the recorded migrations, such as '{former_name}', so '{migration.name}' runs "
+                "as a new one. Never rename a migration, and keep at least the latest finished one in the list."
+            )
+            warn_caller(message, UserWarning)
+            return
 
 
 def admit_single(backend: Backend, migration: Migration, is_named: bool) -> bool:
