@@ -45,16 +45,45 @@ def test_a_stored_key_or_the_id_of_an_original_gives_no_warning(memory, stored):
     assert memory.collection(Spare)[12] == Spare("spares/12")
 
 
-def test_a_read_warns_of_a_value_that_the_padding_of_a_frame_hides(db):
-    @dataclass
-    class Caller:
-        phone: Annotated[str | None, Formerly("tel")] = None
+@dataclass
+class Caller:
+    phone: Annotated[str | None, Formerly("tel")] = None
+    calls: Annotated[int, Formerly("rings")] = 0
 
+
+def test_a_read_warns_of_a_value_that_the_padding_of_a_frame_hides(db):
     rows = db.collection("Rows")
     rows.put_many([{"tel": "1"}, {"phone": "2"}])
     db.collection("Callers").put_many(rows.where().all().to_pandas())
-    with pytest.warns(RuntimeWarning, match="hides a value under the former name 'tel'"):
+    with pytest.warns(RuntimeWarning, match="hides a different value under the former name 'tel'"):
         assert list(db.collection(Caller)) == [Caller(None), Caller("2")]
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda callers: callers[1],
+        list,
+        lambda callers: list(callers.query()),
+        lambda callers: callers.where().all().to_arrow(),
+        lambda callers: list(callers.where().select(callers.fields.calls)),
+        lambda callers: callers.where().sum(callers.fields.calls),
+        lambda callers: callers.where(callers.fields.calls > 5).count(),
+        lambda callers: callers.increment(1, calls=1),
+        lambda callers: callers.where().update(calls=3),
+    ],
+)
+def test_a_value_that_hides_another_is_reported(memory, read):
+    memory.put("callers/1", {"calls": 0, "rings": 10})
+    with pytest.warns(RuntimeWarning, match=r"Caller\.calls .* Rename\('rings', 'calls', keep="):
+        read(memory.collection(Caller))
+
+
+def test_an_update_of_another_field_keeps_a_hidden_value(memory):
+    memory.put("callers/1", {"calls": 0, "rings": 10})
+    with pytest.warns(RuntimeWarning, match="hides"):
+        memory.collection(Caller).update(1, phone="one")
+    assert memory.get("callers/1") == {"calls": 0, "rings": 10, "phone": "one"}
 
 
 def test_an_archived_copy_does_not_expire_with_its_original(db):

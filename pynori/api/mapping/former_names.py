@@ -2,12 +2,16 @@
 
 Whatever takes the JSON of an object apart begins with this form, and so needs to know no other names. Values keep their
 exact text. JSON that does not fit its annotation stays as it is, for the class to refuse.
+
+**Invariant:** no value under a name that `Formerly` declares is hidden in silence. A different value that hides one,
+also a null, causes a warning.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any, get_args
 
@@ -20,13 +24,14 @@ from pynori.api.mapping.history import split_annotation
 from pynori.api.mapping.marks import CLASS, marks_in_root, shape_marked
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 from pynori.api.mapping.relatives import tag_of
-from pynori.api.mapping.shapes import Shape, shape_of
+from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.unions import AmbiguousObject, choose_member
 from pynori.api.values import registered, to_json
 from pynori.errors import InvalidQuery
 from pynori.runtime.reporting.callers import warn_caller
 
 _NULL = msgspec.Raw(b"null")
+_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class CurrentForm:
@@ -63,7 +68,7 @@ class CurrentForm:
     def rewrite(self, stored: Members, change: Callable[[Members], Members], assigned: Collection[str]) -> Members:
         """Apply a change to the current form of a document, and return the properties to store.
 
-        A field that is neither changed nor `assigned` keeps its stored name, by which an older program may use it.
+        A field that is neither changed nor `assigned` keeps its stored names, by which an older program may use it.
         """
         current = self.of_members(stored)
         changed = change(current)
@@ -76,12 +81,12 @@ class CurrentForm:
             if field.name in assigned or field.name not in current or changed.get(field.name) != current[field.name]:
                 continue
             names = field.read_names if field in shape.renamed else (field.name,)
-            source, *overridden = (name for name in names if name in stored)
-            result[source] = stored[source]
-            if source != field.name:
+            source = _source_of(field, stored) if field in shape.renamed else field.name
+            if field.name not in stored:
                 del result[field.name]
+            if source != field.name:
                 _move(result, field.name + CLASS, source + CLASS)
-            result |= {name: stored[name] for name in overridden if name not in field.former_names}
+            result |= {name: stored[name] for name in names if name in stored}
         return result
 
     def _may_differ(self, text: bytes) -> bool:
@@ -109,17 +114,14 @@ class CurrentForm:
     def _convert_record(self, shape: Shape, stored: Members) -> Members:
         members = dict(stored)
         for field in shape.renamed:
-            source = next((name for name in field.read_names if name in stored), field.name)
+            source = _source_of(field, stored)
             if source != field.name:
                 _move(members, source, field.name)
                 _move(members, source + CLASS, field.name + CLASS)
             for name in field.other_names:
                 overridden = members.pop(name, _NULL)
-                if name in field.former_names and overridden != _NULL and members.get(field.name) == _NULL:
-                    warn_caller(
-                        f"a null under '{source}' hides a value under the former name '{name}', and the next write "
-                        "drops that value. To keep it, remove the null through a collection of dicts."
-                    )
+                if name in field.former_names and overridden != _NULL and _differ(overridden, stored[source]):
+                    _warn_of_hidden_value(shape, field, source, name)
         for field in shape.fields:
             if field.name in members:
                 members[field.name] = self._convert_value(field.kind, members[field.name])
@@ -164,6 +166,24 @@ def report_missed_name(kind: Any, message: str) -> None:
     if any(field.former_names for shape in family for field in shape.fields):
         raise InvalidQuery(message)
     warn_caller(message)
+
+
+def _source_of(field: FieldShape, stored: Members) -> str:
+    """Return the name from which a field is read, or its current name if an object has none of them."""
+    return next((name for name in field.read_names if name in stored), field.name)
+
+
+def _differ(first: msgspec.Raw, second: msgspec.Raw) -> bool:
+    return first != second and _decode_exactly(first) != _decode_exactly(second)
+
+
+def _warn_of_hidden_value(shape: Shape, field: FieldShape, source: str, hidden: str) -> None:
+    """The message has no value and no id, so that Python shows it once and not for each document."""
+    warn_caller(
+        f"{shape.of.__name__}.{field.attribute} is read from '{source}', which hides a different value under the "
+        f"former name '{hidden}'. A write of the field drops that value. To choose one, migrate with "
+        f"Rename({hidden!r}, {source!r}, keep='old') or keep='new', with the whole paths if the field is nested."
+    )
 
 
 def _has_formerly(kind: Any) -> bool:

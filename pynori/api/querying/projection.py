@@ -40,7 +40,8 @@ def projection_test(model: Model[Any], paths: Sequence[FieldPath]) -> Callable[[
 
 
 def _is_projected_plainly(path: FieldPath) -> bool:
-    counts_first = path.spellings[0].rql == path.rql
+    # Only the class's reader sees, and reports, a value that the current name hides.
+    counts_first = path.spellings[0].rql == path.rql and not path.has_history
     return path.reading is Reading.PLAIN and counts_first and not (path.is_fanned_out or path.is_ambiguous)
 
 
