@@ -8,6 +8,7 @@ import dataclasses
 import itertools
 import operator
 import random
+import warnings
 from collections import Counter, defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -68,6 +69,10 @@ class Slot:
         if self.is_list:
             return list(map(self.kind.read, value))
         return self.kind.read(value) if self.is_nested else value
+
+    def hides_value(self, document):
+        values = [document[name] for name in self.names if document.get(name) is not None]
+        return any(value != values[0] for value in values)
 
     def write(self, document, value):
         for name in self.names:
@@ -256,7 +261,12 @@ class History:
         valid = self.valid()
         for id in self.stored:
             if id in valid:
-                assert as_data(self.rows[id]) == valid[id]
+                with warnings.catch_warnings(record=True, action="always") as caught:
+                    assert as_data(self.rows[id]) == valid[id]
+                if self.version.library != "aliases":
+                    for slot in self.version.slots:
+                        is_reported = any(f"Row.{slot.name} is read" in str(warning.message) for warning in caught)
+                        assert is_reported or not slot.hides_value(self.stored[id])
             else:
                 with pytest.raises(DocumentDoesNotFit, match=id):
                     self.rows.get(id)
@@ -385,10 +395,17 @@ class History:
         for id, data in self.valid().items():
             owners[value_at(data, names)].append(copies.put(self.stored[id]))
         owners.pop(None, None)
-        rows = self.db.collection(self.version.cls, copies.name, unique=[".".join(names)])
-        assert sorted(group.ids for group in rows.duplicates()) == sorted(
-            sorted(ids) for ids in owners.values() if ids[1:]
-        )
+        oldest_names = [slots[0].names[-1], *names[1:]]
+        if (
+            oldest_names[0].lower() != names[0].lower() and self.version.library != "aliases"
+        ):  # The rule must follow the rename.
+            self.db.collection(copies.name, unique=[".".join(oldest_names)])
+            rows = self.db.collection(self.version.cls, copies.name)
+        else:
+            rows = self.db.collection(self.version.cls, copies.name, unique=[".".join(names)])
+            assert sorted(group.ids for group in rows.duplicates()) == sorted(
+                sorted(ids) for ids in owners.values() if ids[1:]
+            )
         for _ in range(3):
             data = self.version.draw(self.rand)
             ids = owners[value_at(data, names)]
