@@ -39,6 +39,8 @@ from pynori.api.document import (
     unwritable,
 )
 from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
+from pynori.api.mapping.aliases import check_aliases, drop_other_names
+from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.defaults import set_defaults
 from pynori.api.mapping.given_names import match_keys
@@ -58,6 +60,7 @@ from pynori.api.records import ReceivedDocument
 from pynori.api.untyped import encode_all_untyped, encode_untyped
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.builtin import Builtin
 
@@ -304,6 +307,7 @@ class ClassModel(Model[T]):
             self._form = loaders.current_form_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
+        self.provisional_shapes = [shape for shape in shapes_within(kind) if shape.is_provisional]
         if len(self.shapes) > 1:
             relatives.note_union(self.shapes)
         for shape in self.shapes:
@@ -494,7 +498,7 @@ class ClassModel(Model[T]):
 
     def _require_good_aliases(self) -> None:
         if not self._has_good_aliases:
-            _check_aliases(self.kind)
+            check_aliases(self.kind)
             self._has_good_aliases = True
 
     def dump(self, value: Any) -> Members:
@@ -621,7 +625,7 @@ class ClassModel(Model[T]):
             for field in shape.fields
             if before.get(field.name) != after.get(field.name) or stored.get(field.name) != merged.get(field.name)
         ]
-        _drop_other_names(merged, changed, shape)
+        drop_other_names(merged, changed, shape)
         if changed:
             merged = with_upgraded_fields(shape, stored, merged, changed, partial(self.reread, id=id))
         written = (field for field in changed if field.name in after and field != self._id)
@@ -694,7 +698,7 @@ class ClassModel(Model[T]):
                     "an update cannot change the id. Put the object under a new id and delete the old."
                 )
         merged = stored | new_members
-        _drop_other_names(merged, target_fields, document_shape or self.shapes[0])
+        drop_other_names(merged, target_fields, document_shape or self.shapes[0])
         for field in target_fields:  # `NAME@class` has the dtype of an array, and must describe the new value.
             merged.pop(field.name + CLASS, None)
             merged |= members_of(to_json(dumpers.dtype_member(field, fields[field.attribute])))
@@ -855,11 +859,23 @@ def model_of(kind: Any) -> Model[Any]:
         raise InvalidArgument(f"expected a class, got the name {kind!r:.60}. For documents as they are, pass dict.")
     if not isinstance(kind, type) and len(shapes.options_of(kind)) < 2:
         raise InvalidArgument(f"collection must be a name or a class, got {kind!r:.60}")
-    return DICTS if kind in (dict, Document) else _class_model(kind)
+    if kind in (dict, Document):
+        return DICTS
+    model = _class_model(kind)
+    if not model.provisional_shapes:
+        return model
+    if any(shape_of(shape.of) is not shape for shape in model.provisional_shapes):
+        _class_model.cache_clear()
+        return model_of(kind)
+    warn_caller(
+        f"{model.provisional_shapes[0].of.__name__} is not fully defined, so former names and marks in its fields are "
+        "not seen. Open the collection after the classes that it names, or after model_rebuild()."
+    )
+    return model
 
 
 @lru_cache(NAMES_CACHED)
-def _class_model(kind: Any) -> Model[Any]:
+def _class_model(kind: Any) -> ClassModel[Any]:
     return ClassModel(kind)
 
 
@@ -964,31 +980,3 @@ def _unwritable_field_hint(value: Any, error: Exception) -> str:
         except (TypeError, ValueError, RecursionError):
             return f" - in `{name}`"
     return ""
-
-
-def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Shape) -> None:
-    """Remove the properties under the aliases of some changed fields, or an old value might win over the new one.
-
-    An alias that is the name of another field is kept.
-    """
-    own_names = {field.name for field in shape.fields}
-    for name in (name for alias_owner in fields for name in alias_owner.other_names):
-        if name not in own_names:
-            members.pop(name, None)
-
-
-def _check_aliases(kind: Any) -> None:
-    """Raise InvalidArgument if a pydantic field, at any depth, is written under a name from which it is not read."""
-    for shape in filter(None, map(shape_of, shapes.types_within(kind))):
-        if shape.library != "pydantic":
-            continue
-        config = getattr(shape.of, "model_config", {})
-        by_name = config.get("populate_by_name") or config.get("validate_by_name")
-        for name, field in shape.of.model_fields.items():
-            written = field.serialization_alias or name
-            alias = field.validation_alias or name
-            if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
-                raise InvalidArgument(
-                    f"{shape.of.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would "
-                    f"be lost. Add '{written}' to its validation_alias with AliasChoices."
-                )

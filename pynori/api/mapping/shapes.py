@@ -24,6 +24,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 
+from pynori.api.mapping.forward_references import complete_inner_models, is_complete, try_to_complete
 from pynori.api.mapping.history import split_annotation, split_notes
 from pynori.api.mapping.inspection import annotations_of
 from pynori.api.mapping.naming_rules import with_derived_names
@@ -74,6 +75,7 @@ class Shape:
         self.library = library
         self.fields = fields
         self.is_passive = is_passive
+        self.is_provisional = not is_complete(self.of)  # Forward references hide what its fields hold.
         self.root: FieldShape | None = None  # The value of a pydantic root model, which is stored in place of fields.
         self.by_attribute = {field.attribute: field for field in fields}
         self.by_name = {field.name: field for field in fields}
@@ -117,6 +119,8 @@ def shape_of(kind: Any) -> Shape | None:
     if not isinstance(origin, type):
         return None
     shape = _shape_of(origin)
+    if shape is not None and shape.is_provisional and try_to_complete(origin):
+        shape = _completed_shape(origin)
     if shape is None or kind is origin or not hasattr(origin, "__parameters__"):
         return shape
     kind = bare(kind)
@@ -144,6 +148,11 @@ class _Generic:
 @lru_cache(CLASSES_CACHED)
 def _generic_shape(generic: _Generic) -> Shape | None:
     return _shape_of.__wrapped__(generic.kind)
+
+
+@lru_cache(CLASSES_CACHED)
+def _completed_shape(model: type) -> Shape:
+    return _of_pydantic(model)
 
 
 @lru_cache(CLASSES_CACHED)
@@ -263,8 +272,8 @@ def _constant(value: Any) -> Any:
 
 
 def _of_pydantic(model: Any) -> Shape:
-    if not getattr(model, "__pydantic_complete__", True):
-        model.model_rebuild(raise_errors=False)
+    if try_to_complete(model):
+        complete_inner_models(model)
     decorators = model.__pydantic_decorators__
     fields_with_serializer = {
         name for serializer in decorators.field_serializers.values() for name in serializer.info.fields
