@@ -5,6 +5,7 @@ There are four adjustments:
 - The name of an attribute is replaced by the name under which it is stored.
 - A name that the class lacks causes a warning.
 - A test in `where` also finds its field under a former name. Other clauses cannot (`former_names_probe`).
+- A test of `@class` in `where` finds all marks of a class (`rql_marks.py`).
 - A document that lacks a field matches as if it had the field's default, since that is what the program would read.
 
 For the last one, each comparison of a field with a default is recorded as a `Gap`. When the query runs, the comparison
@@ -29,6 +30,7 @@ from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
 from pynori.api.names import NAMES_CACHED
+from pynori.api.querying.rql_marks import is_mark_test, with_former_marks
 from pynori.api.querying.rql_spellings import Rename, has_former_name, tested_path, under_each_name
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidQuery, UnknownFieldWarning
@@ -67,6 +69,7 @@ class Translated(NamedTuple):
     tests_renamed: bool = False  # `where` tests a field that has former names.
     probe: str = ""  # the result of `former_names_probe`
     disputed: str = ""  # A path in `where` whose former names the classes read differently.
+    tests_marks: bool = False  # `where` compares `@class`.
 
 
 def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> str:
@@ -82,9 +85,10 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
             f"RQL cannot follow the former names of '{translation.disputed}', because the classes of the collection "
             "read them differently. Use field expressions.",
         )
-    if not (translation.gaps or translation.tests_renamed):
-        return translation.text
-    return _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
+    adapted = translation.text
+    if translation.gaps or translation.tests_renamed:
+        adapted = _with_defaults(model, text, tuple(_holds(gap, parameters) for gap in translation.gaps))
+    return with_former_marks(model.kind, adapted, parameters) if translation.tests_marks else adapted
 
 
 def former_names_probe(model: Model[Any], text: str) -> str:
@@ -103,7 +107,7 @@ def _translated(model: Model[Any], text: str) -> Translated:
     tests_groups = renamed.group_by and not is_report(renamed)
     tests = [] if renamed.where is None or tests_groups else list(_tests_in(renamed.where, is_exact=False))
     gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
-    nodes = () if query.where is None or tests_groups else ast.walk(query.where)
+    nodes = [] if query.where is None or tests_groups else list(ast.walk(query.where))
     paths = [path for path in map(tested_path, nodes) if path is not None]
     tested = [path for path in paths if names.renames(path)]
     disputed = next((path.text for path in paths if path not in tested and names.history(path)), "")
@@ -114,9 +118,9 @@ def _translated(model: Model[Any], text: str) -> Translated:
         for condition in has_former_name(path, names.history(path))
     ]
     probe = format_query(ast.Query(query.source, where=reduce(lambda *pair: Or(pair), missed))) if missed else ""
-    return Translated(
-        renamed, text if renamed == query else format_query(renamed), gaps, names.unknown, bool(tested), probe, disputed
-    )
+    renamed_text = text if renamed == query else format_query(renamed)
+    tests_marks = any(map(is_mark_test, nodes))
+    return Translated(renamed, renamed_text, gaps, names.unknown, bool(tested), probe, disputed, tests_marks)
 
 
 @lru_cache(4 * NAMES_CACHED)
