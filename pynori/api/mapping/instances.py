@@ -12,13 +12,13 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from types import NoneType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_args
 
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.dumpers import dump_record, has_struct_tag
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.marks import CLASS, CLASS_SUFFIX
-from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.mapping.shapes import FieldShape, Shape, bare, shape_of
 from pynori.api.values import StoredFloat, decode_with_texts, registered, to_json
 from pynori.runtime.time.builtin import Builtin
 
@@ -84,9 +84,13 @@ def _parts_of(value: Any, written: Any) -> Iterator[_Part]:
             yield from map(_Part, list(written), value.values())
     elif (shape := find_shape(value)) is not None:
         for field in shape.fields:
-            if field.name in written and not field.is_custom and "Serializer(" not in repr(field.kind):
+            if field.name in written and not _has_serializer(field):
                 yield _Part(field.name, shape.value_of(value, field), field)
         yield from (_Part(name, part) for name, part in _extras_of(value).items() if name in written)
+
+
+def _has_serializer(field: FieldShape) -> bool:
+    return field.is_custom or "Serializer(" in repr(field.kind)
 
 
 def _extras_of(instance: object) -> dict[str, Any]:
@@ -141,6 +145,39 @@ def _holds_marked(value: object) -> bool:
             waiting += (shape.value_of(part, field) for field in ([shape.root] if shape.root else shape.fields))
             waiting += _extras_of(part).values()
     return False
+
+
+def find_lost_subclass(value: object, declared: tuple[type, ...] = ()) -> type | None:
+    """Return the class of a nested instance that would be stored without a mark, and read as one of its bases.
+
+    `declared` has the classes that the annotation of the value names. The value must have been written as JSON.
+    """
+    kind = type(value)
+    if kind in SCALARS or registered(kind):
+        return None
+    parts: list[tuple[Any, tuple[type, ...]]] = []
+    if isinstance(value, (dict, Mapping)):
+        parts = [(part, declared) for part in value.values()]
+    elif isinstance(value, SEQUENCES):
+        parts = [(part, declared) for part in value if type(part) not in SCALARS]
+    elif (shape := find_shape(value)) is not None and not is_marked(kind):
+        if kind not in declared and issubclass(kind, declared) and not has_struct_tag(kind):
+            return kind
+        for field in shape.fields:
+            part = shape.value_of(value, field)
+            if type(part) not in SCALARS and field.is_stored and not _has_serializer(field):
+                parts.append((part, _classes_in(field.kind)))
+    return next(filter(None, (find_lost_subclass(part, classes) for part, classes in parts if classes)), None)
+
+
+def _classes_in(annotation: Any) -> tuple[type, ...]:
+    """Return the classes with fields that an annotation names."""
+    parts = [annotation]
+    for part in parts:
+        parts += [inner for inner in get_args(bare(part)) if inner not in parts]
+    with suppress(NameError):
+        return tuple(shape.of for shape in map(shape_of, parts) if shape and shape.library != "typed dict")
+    return ()
 
 
 def mark_member(instance: object) -> dict[str, str]:

@@ -30,10 +30,12 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.computed import Computed
 from pynori.api.connected import running_transactions
-from pynori.api.document import Document
+from pynori.api.document import Document, members_of
 from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
+from pynori.api.mapping.marks import CLASS
+from pynori.api.mapping.relatives import base_named_by
 from pynori.api.names import folded, quoted
 from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
@@ -71,6 +73,7 @@ from pynori.errors import (
     SeveralMatches,
     TimeoutExpired,
 )
+from pynori.runtime.reporting.callers import warn_caller
 
 T = TypeVar("T")
 _Query = Criteria  # the name in the pickles of version 0.3.0
@@ -517,6 +520,7 @@ class Selection(Generic[T]):
             DocumentDoesNotFit: The match of a condition is not valid for the class. The call stops, and leaves it.
         """
         model = self._documents.model
+        self._warn_of_unmarked_matches()
         edit = None if self._query.is_paged else self._edit(lambda: Plan(type=type_of(model), deletes=True))
         if edit is not None and (edited := edit.run()) is not None:
             return edited.match_count
@@ -551,6 +555,20 @@ class Selection(Generic[T]):
         if self._scope is not None:
             return None
         return ConditionalEdit.of(self._documents, AllOf.of(*self._query.conditions), make_plan)
+
+    def _warn_of_unmarked_matches(self) -> None:
+        """Warn before a delete through a subclass takes a document that may be an object of its base or a sibling."""
+        model = self._documents.model
+        if (base := base_named_by(self._documents.name, model.shapes)) is None or model.is_tagged:
+            return
+        matching = self._matching(writes=True)
+        rows = self._page(matching) if self._query.is_paged else matching.stream(wanted=1)
+        if any(CLASS not in members_of(row.stored.json) for row in rows):
+            warn_caller(
+                f"this delete through a subclass of {base.__name__} takes documents without a mark, which may be "
+                f"objects of {base.__name__} or of another subclass. Store and delete the objects of all these "
+                f"classes through db.collection({base.__name__})."
+            )
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
