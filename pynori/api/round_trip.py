@@ -43,6 +43,7 @@ from pynori.api.models import DICTS, Key, Model, field_loader
 from pynori.api.names import folded, quoted
 from pynori.api.new_rows import NewRows, without_padding
 from pynori.api.records import ReceivedDocument
+from pynori.api.written_form import WrittenForms
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -51,9 +52,20 @@ if TYPE_CHECKING:
 
 
 class RowTarget:
-    """A stored document, seen as the row of a table. `resolve` gives the place that a column stands for."""
+    """A stored document, seen as the row of a table.
 
-    def __init__(self, model: Model[Any], stored: Stored, types: ColumnTypes, resolve: Callable[[str], Names]) -> None:
+    `resolve` gives the place that a column stands for, and `forms` is the result of `forms_for`.
+    """
+
+    def __init__(
+        self,
+        model: Model[Any],
+        stored: Stored,
+        types: ColumnTypes,
+        resolve: Callable[[str], Names],
+        forms: WrittenForms | None,
+    ) -> None:
+        self._forms = forms
         self._resolve = resolve
         self._leaves = StoredLeaves(stored.json, crosses_columns=types.has_original)
         self.stored = stored
@@ -73,6 +85,8 @@ class RowTarget:
     def _show(self, stored: Stored) -> Members:
         """Return the properties as the class reads them. One that differs at each read counts as it is stored."""
         model = self._model
+        if self._forms is not None and (written := self._forms.of(bytes(stored.json))) is not None:
+            return members_of(written)
         current = model.current(members_of(stored.json))
         try:
             first, second = (members_of(model.shown(stored, model.read(stored))) for _ in range(2))
@@ -95,7 +109,9 @@ class RowTarget:
 
     def for_version(self, text: bytes) -> RowTarget:
         """Return another version of the document, given as JSON, as a row of the same table."""
-        return RowTarget(self._model, ReceivedDocument.written(self.stored, text), self._types, self._resolve)
+        return RowTarget(
+            self._model, ReceivedDocument.written(self.stored, text), self._types, self._resolve, self._forms
+        )
 
     def agrees_with(self, text: bytes, column: str) -> bool:
         """Return whether another version of the document, given as JSON, has the same value in a column."""
@@ -259,6 +275,11 @@ class RowTarget:
         return members
 
 
+def forms_for(model: Model[Any]) -> WrittenForms | None:
+    """Return the fast path by which a table shows the documents of a class, or None for a collection of dicts."""
+    return WrittenForms(model) if model.shapes else None
+
+
 def _has_stored_parts(value: Any) -> bool:
     if isinstance(value, dict | list):
         return any(map(_has_stored_parts, value.values() if isinstance(value, dict) else value))
@@ -322,6 +343,7 @@ class RoundTrip:
         self._column = column
         self._types = CollectionTypes(documents, table)
         self._resolve = cache(self._find_path)
+        self._forms = forms_for(documents.model)
         self._warns = not overwrite
         self._has_existing = False  # whether any row so far has had a document
         self._missing_id = ""  # the id of a row that looks as if it was read, and has no document
@@ -345,7 +367,7 @@ class RoundTrip:
 
         A property that has no column is dropped, as by any put.
         """
-        target = RowTarget(self._documents.model, stored, self._types, self._resolve)
+        target = RowTarget(self._documents.model, stored, self._types, self._resolve, self._forms)
         changes = target.changes_for(target.without_flattened_nulls(row))
         members = target.members_for(row)
         if names := changes.keys() or target.members.keys() - members.keys():

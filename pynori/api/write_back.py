@@ -33,7 +33,7 @@ from pynori.api.names import folded
 from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
-from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, string_test
+from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, forms_for, string_test
 from pynori.api.row_identity import (
     WriteRecord,
     WrittenCells,
@@ -253,6 +253,7 @@ class WriteBack(BulkPut):
         self._planned: WrittenCells = {}  # of the next transaction
         self._overwrite = overwrite
         self._types = types
+        self._forms = forms_for(documents.model)
         self._new_rows = NewRows(documents.model.kind)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
         self._resolve = cache(self._find_path)
@@ -346,7 +347,7 @@ class WriteBack(BulkPut):
                 version = self._new_body(key, row, id)
                 body: bytes | None = version
             else:
-                target = RowTarget(documents.model, stored, self._types, self._resolve)
+                target = RowTarget(documents.model, stored, self._types, self._resolve, self._forms)
                 cells = self._cells_to_write(key, row, target)
                 body = self._merged_body(key, cells, target)
                 version = body or stored.json

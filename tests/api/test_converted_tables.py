@@ -53,6 +53,15 @@ def test_nanoseconds_that_duckdb_cuts_off_are_not_an_edit(memory, write):
     assert memory.get(id) == {"at": time, "times": [time], "s": {"at": time, "n": 2}}
 
 
+def test_nanoseconds_beside_a_nested_default_are_not_an_edit(memory, write):
+    time = "2020-01-01T00:30:00.1234567+02:00"
+    visit = make_dataclass("Visit", [("at", datetime), ("n", int), ("rank", int, 3)])
+    rows, results, [id] = store(memory, [{"s": {"at": time, "n": 1}}], make_dataclass("Visited", [("s", visit)]))
+    frame = duckdb.from_arrow(results.to_arrow()).df()
+    write(rows, results, frame.assign(s=[frame.s[0] | {"n": 2}]))
+    assert memory.get(id)["s"] == {"at": time, "n": 2}
+
+
 def test_a_declared_string_is_compared_by_its_spelling(memory, write):
     rows, results, [id] = store(memory, [{"at": TIME}], make_dataclass("Spelled", [("at", str)]))
     write(rows, results, results.to_pandas().assign(at="2019-12-31T22:30:00Z"))
