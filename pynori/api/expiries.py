@@ -6,8 +6,6 @@ Time changes no version, so no check would notice an expiry: one call could rene
 replaces it. The client's clock therefore only says for which documents to ask. The database decides by its own, and a
 document that it keeps counts as present. A plain read asks nothing, and hides what is due.
 
-Within a program, only `DeletionClock` decides on a deletion, so a test that freezes the time deletes nothing early.
-
 A transaction asks at the end of an attempt. The deletions outdate every attempt that has read those documents,
 including itself. A steady stream of expiries could thus starve it, so after a few attempts its time stands still.
 """
@@ -25,7 +23,6 @@ from pynori.documents.wire import ExpiryResult
 from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
 from pynori.limits import EXPIRED_IDS_MAX
 from pynori.runtime.threadsafe.locking import Locked
-from pynori.runtime.time.clock import DeletionClock
 
 
 class Expiries(Locked):
@@ -70,14 +67,16 @@ def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]
     """
     ids = [stored.id for stored in versions]
     result = _expire_part(backend, []) if backend.is_cluster_wide else expire(backend, ids)
-    if result.now is not None and not backend.is_cluster_wide:
+    if result.now is None:
+        kept_ids = set() if is_expiration_enabled(backend) else set(ids)
+    elif backend.is_cluster_wide:
+        now = datetime.fromisoformat(result.now)
+        kept_ids = {stored.id for stored in versions if not is_due(stored.json, now)}
+    else:
         kept_ids = set(result.kept)
-        return [stored for stored in versions if stored.id in kept_ids]
-    if result.now is None and not is_expiration_enabled(backend):
-        return list(versions)
-    now = DeletionClock().now() if result.now is None else datetime.fromisoformat(result.now)
-    _delete(backend, [stored for stored in versions if is_due(stored.json, now)])
-    return [stored for stored in versions if not is_due(stored.json, now)]
+    if result.now is None or backend.is_cluster_wide:
+        _delete(backend, [stored for stored in versions if stored.id not in kept_ids])
+    return [stored for stored in versions if stored.id in kept_ids]
 
 
 def _delete(backend: Backend, versions: Sequence[Stored]) -> None:

@@ -103,7 +103,7 @@ class EmbeddedParts:
         embedder = None if options.embed is None else Embedder(options.embed)
         database_options = DatabaseOptions(embedder=embedder, key=options.database_key, read_only=options.read_only)
         async with contextlib.AsyncExitStack() as opened:
-            self.database = database = Database(store, directory, name, database_options, DeletionClock(), writer)
+            self.database = database = Database(store, directory, name, database_options, self.clock, writer)
             opened.push_async_callback(database.close)
             await database.tombstones.stop()  # `purging.py` decides when, since not all readers may be loaded.
             self.parts = Parts(database, Host(DeletionClock(), ClockWatch(DeletionClock())))

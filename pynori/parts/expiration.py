@@ -20,7 +20,7 @@ from pynori.errors import InvalidArgument, PynoriError, with_our_errors
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
-from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.clock import DeletionClock, SystemClock, wire_time
 
 _BEFORE_ANY_EXPIRY = "0001-01-01T00:00:00.0000000Z"
 DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
@@ -65,7 +65,8 @@ class TimeRules(Part):
         host = self._tasks.host
         if not self._database.may_expire:
             return ExpiryResult(self._existing(ids), _BEFORE_ANY_EXPIRY)
-        now = host.clock.now()
+        # The program has asked, so its own time counts, even if it has frozen that.
+        now = (SystemClock() if isinstance(host.clock, DeletionClock) else host.clock).now()
         if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
             return ExpiryResult([], None)
         deleted = await Sweeper(self._database, EXPIRATION).apply_to(ids, now)

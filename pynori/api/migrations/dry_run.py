@@ -11,7 +11,7 @@ from typing import Any, Final
 from pynori import limits
 from pynori.api import schemas
 from pynori.api.connected import Connected
-from pynori.api.document import METADATA, is_due, stored_members
+from pynori.api.document import METADATA, stored_members
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
@@ -30,7 +30,6 @@ from pynori.api.records import Stored
 from pynori.api.values import decode_with_texts, to_json
 from pynori.errors import SchemaViolation
 from pynori.runtime.system.rand import SystemRand
-from pynori.runtime.time.clock import DeletionClock
 from pynori.schemas.schema import Schema, describe
 
 _EXAMPLES_MAX: Final = 5
@@ -67,8 +66,7 @@ class _Overlay(Source):
         return self._prefetched[key] if key in self._prefetched else super().load([key])[key]
 
     def _settle_expiry(self, versions: list[Stored]) -> Iterable[str]:
-        hidden = filter(self.database.has_expired, versions)
-        return [stored.id for stored in hidden if is_due(stored.json, DeletionClock().now())]
+        return [stored.id for stored in versions]
 
     def generate_id(self, prefix: str) -> str:
         return f"{prefix}new-{next(self._numbers)}"

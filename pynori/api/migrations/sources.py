@@ -14,10 +14,12 @@ from typing import Final
 
 from pynori.api.backend import Load
 from pynori.api.connected import Connected
+from pynori.api.document import is_due
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.api.results import read_answer, received
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.clock import DeletionClock
 
 Entry = tuple[str, int]  # a key, and the size of its document
 _CHUNK_ENTRIES: Final = 400  # Old versions of SQLite allow 999 parameters.
@@ -67,11 +69,15 @@ class Source:
             texts = read_answer(backend.ask_latest(Load(tuple(keys)))).results
             versions = dict.fromkeys(keys)
             versions.update((folded(stored.id), stored) for stored in map(received, texts) if stored is not None)
-        for id in self._settle_expiry([stored for stored in versions.values() if stored is not None]):
+        now = DeletionClock().now()  # A migration visits all documents, so it must not delete by a frozen future.
+        hidden = [stored for stored in versions.values() if stored is not None and self.database.has_expired(stored)]
+        due = [stored for stored in hidden if is_due(stored.json, now)]
+        for id in self._settle_expiry(due):
             versions[folded(id)] = None
         return versions
 
     def _settle_expiry(self, versions: list[Stored]) -> Iterable[str]:
+        """Return the ids of those of some due documents that count as deleted."""
         return self.database.sweep(*versions)
 
     def generate_id(self, prefix: str) -> str:

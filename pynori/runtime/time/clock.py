@@ -46,7 +46,7 @@ class SystemClock:
 
 
 class DeletionClock(SystemClock):
-    """The clock of everything in a program that deletes by age. A time has come only if it has for machine and program.
+    """The clock of sweeps that delete by age. A time has come only if it has for the machine and the program.
 
     A frozen future thus deletes no real data, and a frozen past does not lose what the program has just stored.
     """

@@ -201,8 +201,9 @@ def test_a_session_changes_the_matches_that_the_database_keeps(db, monkeypatch):
     assert db.get(LEASE)["uses"] == 1
 
 
-def test_the_writer_follows_a_clock_that_a_test_has_set_back(monkeypatch):
-    times = [datetime(2020, 1, 1, tzinfo=UTC)]
+@pytest.mark.parametrize("year", [2020, 2200])
+def test_the_writer_follows_a_clock_that_a_test_has_replaced(monkeypatch, year):
+    times = [datetime(year, 1, 1, tzinfo=UTC)]
     monkeypatch.setattr(SystemClock, "now", lambda clock: times[-1])
     with pynori.open("mem://") as db:
         leases = put_lease(db, 1, unique=["holder"])

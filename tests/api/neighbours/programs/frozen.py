@@ -69,10 +69,7 @@ def expire():
         assert len(leases) == 2 and 2 in leases
         clock.tick(61)
         assert 2 not in leases
-        if sys.argv[1] == "inside":
-            assert leases.update(2, uses=1) == {"uses": 1}
-        else:
-            leases.insert({}, id=2)
+        leases.insert({}, id=2)
 
 
 kinds = [dict, Model, define_class()]
