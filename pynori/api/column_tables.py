@@ -51,7 +51,7 @@ def _merged_order(ids: Any, part_sizes: list[int]) -> Any:
     ranks[by_key] = numpy.arange(len(ids), dtype="i4")
     for part in numpy.split(ranks, numpy.cumsum(part_sizes)):
         numpy.maximum.accumulate(part, out=part)
-    return ranks.argsort(kind="stable")
+    return ranks.argsort(axis=0, kind="stable")
 
 
 def _in_order(array: Any, order: Any) -> Any:
