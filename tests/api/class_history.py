@@ -396,9 +396,8 @@ class History:
             owners[value_at(data, names)].append(copies.put(self.stored[id]))
         owners.pop(None, None)
         oldest_names = [slots[0].names[-1], *names[1:]]
-        if (
-            oldest_names[0].lower() != names[0].lower() and self.version.library != "aliases"
-        ):  # The rule must follow the rename.
+        is_renamed = oldest_names[0].lower() != names[0].lower()
+        if is_renamed and self.version.library != "aliases":  # The rule must follow the rename.
             self.db.collection(copies.name, unique=[".".join(oldest_names)])
             rows = self.db.collection(self.version.cls, copies.name)
         else:
