@@ -443,8 +443,8 @@ class Collection(Generic[T]):
             overwrite: Let a table undo other writes and create missing documents, without a warning or an error.
 
         Raises:
-            ConcurrencyError: Since `original` was read, an edited field got a value other than the table's, or a
-                row's document was deleted.
+            ConcurrencyError: An edited field does not have the value that was last read or written with `original`,
+                or a row's document was deleted.
             DocumentDoesNotExist: With `id` and `columns` alone, a row has no document.
         """
         from pynori.api.bulk import CONTAINERS, BulkPut, capture, is_table
