@@ -146,6 +146,7 @@ nav:
           - cluster-rules.md
           - strong-requests.md
           - recovery-rules.md
+          - restore-rules.md
           - sharding-rules.md
           - sharding-features.md
           - eventual-shards.md

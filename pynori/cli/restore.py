@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -20,8 +21,11 @@ from pynori.cli.files import using
 from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.client.http import RequestFailed, ServerNotReachable, with_query
 from pynori.documents.restore_points import RestorePoint, first_undoubted
 from pynori.errors import BackupDoesNotExist, InvalidArgument
+from pynori.limits import NEW_DATABASE_COPIES
+from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import key_in
 
@@ -77,9 +81,21 @@ def command(
     if as_json:
         print_json(backup=point, result=result)
     say(f"Restored to {target}.")
+    if served:
+        _report_single_copy(*served)
     _report_tasks(result.get("Tasks") or [])
     if result.get("LeftOut"):
         end(exit_codes.PARTLY_DONE, "\n  ".join(["not restored:", *result["LeftOut"]]))
+
+
+def _report_single_copy(url: str, name: str) -> None:
+    """Say so if a database is on only one node of a larger cluster. A failure here does not fail the restore."""
+    with server_at(url) as client, suppress(RequestFailed, ServerNotReachable):
+        member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
+        if member_count > 1 and len(client.get_json(with_query("/topology", name=name))["Nodes"]) == 1:
+            copy_count = min(member_count, NEW_DATABASE_COPIES)
+            command = format_command("database set-replication-factor", name, copy_count, url=url)
+            say(f"The database has one copy. To add more, run: {command}")
 
 
 def _report_tasks(tasks: list[dict[str, Any]]) -> None:

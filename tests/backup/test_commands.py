@@ -3,6 +3,7 @@
 import json
 import shutil
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 
 import click
@@ -41,7 +42,7 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
             shop.delete(f"orders/{number}")
         shop.put("users/1", {"Age": 3} | USERS)
         run(*back_up)
-        ((_, commands, _),) = EXAMPLE.findall(page("restore"))
+        (_, commands, _), (_, replacing, _) = EXAMPLE.findall(page("restore"))
         assert len(commands.splitlines()) == 5
         commands = commands.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
         perform(commands.replace(DEFAULT_URL, server.url), server.url, tmp_path)
@@ -49,6 +50,26 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
         assert server.text("/databases/Shop/attachments?id=orders/2&name=bill") == '"paid"'
         assert "existing database" in run("restore", tmp_path / "b", f"{server.url}/Shop", code=6).stderr
         assert [entry["Name"] for entry in server.call("GET", "/databases")["Databases"]] == ["Shop"]
+
+        replacing = replacing.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
+        perform(replacing.replace(DEFAULT_URL, server.url), server.url, tmp_path)
+        assert [shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [2, 2]
+
+
+def test_the_script_that_recovers_missing_documents_keeps_digits_and_metadata(tmp_path: Path) -> None:
+    script = page("restore").partition("```python\n")[2].partition("```")[0].replace(DEFAULT_URL, str(tmp_path))
+    total = Decimal("1234567890123456.780")
+    with pynori.open(tmp_path / "Shop") as shop:
+        shop.put("orders/1", {"total": 5})
+        with pytest.raises(pynori.errors.PynoriError):
+            exec(script, {})
+        with pynori.open(tmp_path / "ShopBefore") as before:
+            before.put("orders/1", {"total": 1})
+            before.collection("Orders").put({"total": total}, id=2, ttl=3_600)
+        exec(script, {})
+        assert shop.get("orders/1") == {"total": 5}
+        assert "@expires" in shop.get("orders/2").metadata
+        assert str(total).encode() in shop.backend.read_latest("orders/2").json
 
 
 def test_a_folder_goes_to_a_server_and_back_through_a_bucket(serve, s3_settings, tmp_path: Path) -> None:  # noqa: F811
