@@ -106,7 +106,6 @@ class Node:
     def __init__(self, address: Address, tls: ClientTls | None = None, cluster_id: str = "") -> None:
         self.url = str(address)
         self.cluster_id = cluster_id  # A server of another cluster refuses the requests. "": none does.
-        self.lacks_database = False  # by its last response
         self.has_failed = False
         self.is_member = True  # it is a full member of the database's group
         self.answer_ms = 0.0  # the moving average of the probes' response times
@@ -135,7 +134,6 @@ class Node:
             fields[CLUSTER_FIELD] = self.cluster_id
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
-        self.lacks_database = False
         connection = self._connection(timeout_ms)
         wait_ms = timeout_ms + call.more_ms
         try:
@@ -150,7 +148,6 @@ class Node:
                 message = f"{self.url} did not respond: {str(error) or type(error).__name__}"
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
-        self.lacks_database = "database-missing" in reply.fields
         if call.streams and reply.status == 200:
             reply.pieces = self._pieces(connection)
             next(reply.pieces)  # Start the generator, so that closing it will release the connection.

@@ -59,6 +59,7 @@ from pynori.errors import (
     WrongShard,
 )
 from pynori.runtime.net.address import Address
+from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock
@@ -162,7 +163,8 @@ class Router:
         if self._shards is not None:
             shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
         fields = fields or {}
-        for node in self._candidates(is_balanced, shard):
+        lacking_urls: set[str] = set()
+        for node in self._candidates(is_balanced, shard, lacking_urls):
             self.check_open()
             try:
                 node_call = call if isinstance(call, Call) else call(node)
@@ -184,6 +186,8 @@ class Router:
                 raise reply.error()
             refusal = reply.error()
             reasons.append(f"{node.url} says: {refusal}")
+            if isinstance(refusal, DatabaseDoesNotExist):
+                lacking_urls.add(node.url)
             if isinstance(refusal, RequestTimeout):  # the cluster may yet agree on a command with a request id
                 in_doubt.append(reasons[-1])
         if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
@@ -327,8 +331,11 @@ class Router:
         shards = self._shards
         return shards.shard_of(id) if shards is not None and id else None
 
-    def _candidates(self, is_balanced: bool, shard: Shard | None) -> Iterator[Node]:
-        """Yield each node once, best first, including those that a new topology adds meanwhile."""
+    def _candidates(self, is_balanced: bool, shard: Shard | None, lacking_urls: set[str]) -> Iterator[Node]:
+        """Yield each node once, best first, including those that a new topology adds meanwhile.
+
+        The caller adds to `lacking_urls` the nodes that respond without the database. They may be of a new cluster.
+        """
         self._used_ms = _now_ms()
         nodes = self.nodes
         cluster_id = self._discovery.cluster_id
@@ -349,11 +356,14 @@ class Router:
                 yield node
             if is_last_round:
                 return
-            silent = tried - {node.url for node in self.nodes if node.lacks_database}
-            if (topology := self._discovery.again(silent)) is not None:
+            if (topology := self._discovery.again(tried - lacking_urls)) is not None:
                 self._follow(topology)
             if cluster_id and self._discovery.cluster_id != cluster_id:
                 tried.clear()
+                if len(nodes) > 1:  # A single server in memory is a new cluster after each of its starts.
+                    warn_caller(
+                        f"the database '{self._name}' is now that of another cluster, to which its address leads"
+                    )
 
     def _return_to_preferred(self) -> None:
         """Now and then, wait briefly for the preferred node to get what this client has written to another node.

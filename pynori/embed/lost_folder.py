@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pynori_core.base import EngineError
 
-from pynori.errors import PynoriError, StorageFailed, UnknownOutcome, WritesStopped, from_engine
+from pynori.errors import PynoriError, UnknownOutcome, WritesStopped, from_engine
 from pynori.runtime.files.bound_folder import BoundFolder
 
 _ADVICE = "Close the database, and open the path again."
@@ -28,5 +28,5 @@ def from_commit(error: EngineError, folder: BoundFolder | None) -> PynoriError:
     if isinstance(failure, WritesStopped):
         return WritesStopped(f"{event}. Nothing was written. {_ADVICE}")
     if folder.is_deleted:
-        return StorageFailed(f"{event}. Nothing was written. {_ADVICE}")
+        return UnknownOutcome(f"{event}. This write is lost, unless its files were moved elsewhere first. {_ADVICE}")
     return UnknownOutcome(f"{event}. This write is not in the new folder, but may be in the moved one. {_ADVICE}")

@@ -81,3 +81,13 @@ def test_a_program_follows_the_cluster_that_has_replaced_its_own(relays, server,
         db.put("orders/1", {})
         assert db.get("owners/1") == {"name": "stranger"}
         assert "orders/1" in replacement
+
+
+def test_a_program_is_warned_when_it_leaves_a_cluster_of_several_nodes(relays, server, give_away):
+    first, second, _ = relays
+    url = made_on(first, "AB")
+    with pynori.open(url) as db, open_stranger(server, url):
+        second.is_cut = True
+        give_away(first)
+        with pytest.warns(RuntimeWarning, match="another cluster"):
+            assert db.get("owners/1") == {"name": "stranger"}

@@ -128,12 +128,14 @@ def test_a_write_says_that_its_folder_was_replaced() -> None:
             old.delete("first")
 
 
-def test_the_outcome_of_a_write_into_a_deleted_folder_is_known() -> None:
+def test_a_write_into_a_deleted_folder_does_not_deny_that_its_moved_files_have_it() -> None:
     with pynori.open("live") as old:
+        shutil.copytree("live", "moved", copy_function=os.rename, ignore=shutil.ignore_patterns("socket"))
         shutil.rmtree("live")
-        with pytest.raises(StorageFailed, match=r"live was deleted .* Nothing was written") as caught:
-            old.collection("Others").put({})
-        assert not isinstance(caught.value, UnknownOutcome)
+        with pytest.raises(UnknownOutcome, match=r"live was deleted .* unless its files were moved"):
+            old.put("others/1", {})
+    with pynori.open("moved") as moved:
+        assert "others/1" in moved
 
 
 def test_unpickling_does_not_reuse_the_handle_of_a_replaced_folder() -> None:

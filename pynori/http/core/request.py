@@ -358,7 +358,8 @@ def _refuse_other_cluster(request: Request) -> None:
         return
     name = request.text("name") if request.route.path == "/topology" else request.database_name
     if name:
-        raise DatabaseDoesNotExist(name, "this address now belongs to another cluster than the client's")
+        reason = "this address now belongs to another cluster. If that has replaced yours, open the database again."
+        raise DatabaseDoesNotExist(name, reason)
 
 
 def _is_client_ahead(request: Request) -> bool:
