@@ -24,10 +24,6 @@ Write = Callable[[Transaction], Sequence[Written]]
 _now_ms = SystemClock().monotonic_ms
 
 
-class ChecksChanged(Exception):
-    """A check has added others, so the checks of a write must be run again."""
-
-
 def write_checked(
     backend: Backend, options: Options, transaction: Transaction, check: Check, write: Write, is_nested: bool
 ) -> Sequence[Written]:
@@ -56,8 +52,6 @@ def write_checked(
             results = write(Transaction(transaction.commands, transaction.checks, guards=guards))
             precedence.id = ""  # The commit has ended it.
             return results
-        except ChecksChanged:
-            continue
         except ConcurrencyError as conflict:
             may_concern_caller = conflict.document_id or own_guards.queries or own_guards.ids
             if may_concern_caller or not queries or not tries_left:

@@ -34,7 +34,7 @@ from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.unique import Duplicates, Unique, find_duplicates, reading_check, rule_of, rules_on
-from pynori.api.unique_renames import follow_before_first_write, follow_renames
+from pynori.api.unique_renames import note_renames
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
@@ -392,7 +392,6 @@ class Collection(Generic[T]):
         from pynori.api.upsert import Upsert, upsert_in_database
 
         wanted = rule_of(self.documents, on)
-        follow_renames(self.documents)
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
         prefix = self.documents.prefix
@@ -797,7 +796,7 @@ def collection_of(
         for rule in rules:
             if (check := reading_check(made.documents, rule)) is not None:
                 database.note_check(rule, check)
-    follow_before_first_write(made.documents)
+    note_renames(made.documents)
     frameworks.teach(Collection)
     trace_if_wanted()
     return made

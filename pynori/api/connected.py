@@ -32,10 +32,12 @@ from pynori.api.write_order import stop_if_cancelled
 from pynori.errors import (
     ConcurrencyError,
     DuplicateValue,
+    Forbidden,
     InvalidArgument,
     OperationFailed,
     PynoriError,
 )
+from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
@@ -135,6 +137,10 @@ class WriteCheck(Protocol):
     def is_needed(self) -> bool: ...
 
 
+class RulesReview(Protocol):
+    def __call__(self, stored_rules: Sequence[UniqueRule], /) -> None: ...
+
+
 class Closable(Protocol):
     def close(self) -> None: ...
 
@@ -156,11 +162,12 @@ class Connected(Locked):
     """
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_failed_rules` and `_checks`
+        super().__init__()  # The lock guards the changes of the attributes from `unique` to `_checks`.
         self.options = options
         # The unique fields that this program has declared, and whether each declaration is stored yet.
         self.unique: dict[UniqueRule, bool] = {}
-        self._has_declared = True
+        self._reviews: dict[tuple[str, RulesReview], bool] = {}  # With its folded collection: whether it has run.
+        self._has_declared = True  # Neither a declaration nor a review is pending.
         self._failed_rules: frozenset[UniqueRule] = frozenset()  # Only their own collections try them again.
         self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
@@ -433,12 +440,25 @@ class Connected(Locked):
         A repeated one counts too. Only the database knows its rules, since any program may have deleted one.
         """
         with self._lock:
-            self.unique.update(dict.fromkeys(rules, False))
-            self._has_declared = all(self.unique.values())
+            for rule in rules:
+                if rule not in self.unique:
+                    self._reviews.update({key: False for key in self._reviews if key[0] == folded(rule.collection)})
+                self.unique[rule] = False
+            self._update_has_declared()
+
+    def note_review(self, collection: str, review: RulesReview) -> None:
+        """Have `declare` pass the stored rules of a collection to a function once, and again after a new rule."""
+        if (key := (folded(collection), review)) not in self._reviews:
+            with self._lock:
+                self._reviews.setdefault(key, False)
+                self._update_has_declared()
+
+    def _update_has_declared(self) -> None:
+        self._has_declared = all(self.unique.values()) and all(self._reviews.values())
 
     @property
     def has_declared(self) -> bool:
-        """Whether all declarations of unique fields are stored."""
+        """Whether all declarations of unique fields are stored, and all reviews have run."""
         return self._has_declared
 
     def declare(self, *collections: str) -> None:
@@ -450,7 +470,7 @@ class Connected(Locked):
             if rule in self._failed_rules and not is_needed:
                 continue
             try:
-                self.backend.declare_rule(rule)
+                self._store_rule(rule)
             except PynoriError:
                 with self._lock:
                     self._failed_rules |= {rule}
@@ -460,7 +480,38 @@ class Connected(Locked):
             with self._lock:
                 self.unique[rule] = True
                 self._failed_rules -= {rule}
-                self._has_declared = all(self.unique.values())
+        self._run_reviews()
+        with self._lock:
+            self._update_has_declared()
+
+    def _store_rule(self, rule: UniqueRule) -> None:
+        """Store a rule. It replaces that of a former name which differs only in case, as index names ignore case."""
+        try:
+            self.backend.declare_rule(rule)
+        except InvalidArgument:
+            check = self._checks.get(rule)
+            rivals = (stored for stored in self.backend.unique_rules() if stored.name.lower() == rule.name.lower())
+            former = next((stored for stored in rivals if stored.paths != rule.paths), None)
+            if check is None or former is None or not check.covers(former):
+                raise
+            self.backend.delete_index(former.name)
+            self.backend.declare_rule(rule)
+            warn_caller(f"the rule '{rule.name}' has replaced '{former.name}'. Stop programs that use the former name.")
+
+    def _run_reviews(self) -> None:
+        """Run the pending reviews. They only warn, so no write fails because the rules cannot be read."""
+        if not (pending := [key for key, has_run in self._reviews.copy().items() if not has_run]):
+            return
+        try:
+            stored_rules = self.backend.unique_rules()
+        except Forbidden:
+            stored_rules = []
+        except PynoriError:
+            return  # The next write tries again.
+        for collection, review in pending:
+            with self._lock:
+                self._reviews[collection, review] = True
+            review([rule for rule in stored_rules if folded(rule.collection) == collection])
 
     def declare_for(self, commands: Iterable[Command]) -> None:
         """Call `declare` with the collections into which some commands put documents."""

@@ -16,10 +16,8 @@ from typing import Any
 
 import msgspec
 
-from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Command, Query, Transaction
-from pynori.api.checked_writes import ChecksChanged
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.models import Key
@@ -114,7 +112,9 @@ class Upsert:
             return self._replace(id, {id: stored.change_vector}, {})
         # This names an owner that has the value by default, which the rule's index would not find.
         command = Command(id, documents.body_for(self._value, dict(self._members), id))
-        self._check(command)
+        self._database.check_defaults(
+            Transaction([command]), QueryGuards(self._database.backend, self._database.options)
+        )
         if (owner := self._find_owner()) is not None:
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         if value_of(self._rule, members_of(stored.json)) is not None:
@@ -124,14 +124,6 @@ class Upsert:
             )
             warnings.warn(message, RuntimeWarning, stacklevel=1)
         return self._replace(id, {id: stored.change_vector}, {})
-
-    def _check(self, command: Command) -> None:
-        """Run this program's checks of a put without writing it. Raises DuplicateValue."""
-        database = self._database
-        for _ in range(limits.UPDATE_TRIES_MAX):
-            with suppress(ChecksChanged):
-                database.check_defaults(Transaction([command]), QueryGuards(database.backend, database.options))
-                return
 
     def _has_value(self, stored: Stored) -> bool:
         """Return whether a document has the object's value, or the same None, as it is stored or as it is read."""

@@ -395,16 +395,10 @@ class History:
         for id, data in self.valid().items():
             owners[value_at(data, names)].append(copies.put(self.stored[id]))
         owners.pop(None, None)
-        oldest_names = [slots[0].names[-1], *names[1:]]
-        is_renamed = oldest_names[0].lower() != names[0].lower()
-        if is_renamed and self.version.library != "aliases":  # The rule must follow the rename.
-            self.db.collection(copies.name, unique=[".".join(oldest_names)])
-            rows = self.db.collection(self.version.cls, copies.name)
-        else:
-            rows = self.db.collection(self.version.cls, copies.name, unique=[".".join(names)])
-            assert sorted(group.ids for group in rows.duplicates()) == sorted(
-                sorted(ids) for ids in owners.values() if ids[1:]
-            )
+        rows = self.db.collection(self.version.cls, copies.name, unique=[".".join(names)])
+        assert sorted(group.ids for group in rows.duplicates()) == sorted(
+            sorted(ids) for ids in owners.values() if ids[1:]
+        )
         for _ in range(3):
             data = self.version.draw(self.rand)
             ids = owners[value_at(data, names)]

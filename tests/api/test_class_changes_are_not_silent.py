@@ -1,18 +1,18 @@
 """Unique fields, forward references, marks and subclasses, where a change of a class could lose something."""
 
 import sys
-import uuid
 from dataclasses import dataclass, make_dataclass
-from typing import Annotated
+from typing import Annotated, Generic, Protocol, TypeVar
 
 import pydantic
 import pytest
 
 import pynori
-from pynori import Formerly, Unique
-from pynori.errors import DuplicateValue, InvalidArgument
+from pynori import Formerly, Migration, Rename
+from pynori.errors import DuplicateValue
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+T = TypeVar("T")
 
 
 @dataclass
@@ -46,47 +46,45 @@ class Log:
         lambda db: db.transaction(lambda session: session.update(Item, 2, code="tea")),
     ],
 )
-def test_a_unique_field_follows_a_rename_without_a_new_declaration(memory, write):
-    stored = memory.collection("Items", unique=["sku"])
-    stored.put({"sku": "tea"}, id=1)
-    stored.put({"code": "rum"}, id=2)
-    with pytest.raises(DuplicateValue):
+def test_a_rule_that_a_rename_leaves_behind_warns_once_and_is_not_declared(memory, write):
+    memory.collection("Items", unique=["sku"]).put({"sku": "rum"}, id=2)
+    with pytest.warns(RuntimeWarning, match="'Unique/Items/sku' does not apply to 'code'") as caught:
         write(memory)
-    with pytest.raises(DuplicateValue):
-        stored.put({"code": "rum"})
+    assert [warning.filename for warning in caught] == [__file__]
+    write(memory)
+    assert [rule.fields for rule in memory.backend.unique_rules()] == [("sku",)]
 
 
-def test_an_upsert_follows_a_renamed_rule_with_its_options(db):
-    db.collection("Items", unique=[Unique("sku", ignore_case=True)]).put({"sku": "tea"}, id=1)
-    assert db.collection(Item).upsert(Item("TEA", 2), on="code") == "items/1"
-    with pytest.raises(InvalidArgument, match="no field 'sku'"):
-        db.collection(Item, unique=["sku"])
+def test_a_rule_that_is_declared_after_the_first_write_warns_too(db):
+    items = db.collection(Item)
+    items.put(Item("tea"))
+    with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
+        db.collection("Items", unique=["sku"]).put({"sku": "rum"})
 
 
-def test_a_rule_that_cannot_follow_a_change_of_case_refuses_writes(memory):
-    memory.collection("Items", unique=["Code"])
+def test_a_rule_follows_a_change_of_case_when_the_new_name_is_declared(db):
+    db.collection("Items", unique=["Code"]).put({"Code": "tea"})
     item = make_dataclass("Item", [("code", Annotated[str, Formerly("Code")])])
-    with pytest.raises(InvalidArgument, match="changes only the case"):
-        memory.collection(item).put(item("tea"))
-
-
-def test_a_nested_combination_follows_a_rename(memory):
-    memory.collection("Offers", unique=[("shop", "item.sku")]).put({"shop": 1, "item": {"sku": "tea"}})
-    offer = make_dataclass("Offer", [("shop", int), ("item", Item)])
-    memory.collection(offer).put(offer(2, Item("tea")))
+    with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
+        db.collection(item).put(item("rum"))
+    with pytest.warns(RuntimeWarning, match="has replaced 'Unique/Items/Code'"):
+        db.collection(item, unique=["code"]).put(item("gin"))
+    for code in ("tea", "rum", "gin"):
+        with pytest.raises(DuplicateValue):
+            db.collection(item, unique=["code"]).put(item(code))
+    db.migrate([Migration("case", "Items", Rename("Code", "code"))])
     with pytest.raises(DuplicateValue):
-        memory.collection(offer).put(offer(1, Item("tea")))
+        db.collection("Items").put({"code": "tea"})
 
 
-@pytest.mark.parametrize("spell", [lambda token: str(token).upper(), lambda token: token.hex])
-def test_a_unique_uuid_is_taken_in_another_spelling(memory, spell):
-    token = uuid.UUID(int=0xABC)
-    memory.collection("Tickets", unique=["token"]).put({"token": spell(token)})
-    ticket = make_dataclass("Ticket", [("token", uuid.UUID)])
-    tickets = memory.collection(ticket, unique=["token"])
-    tickets.put(ticket(uuid.UUID(int=1)))
-    with pytest.raises(DuplicateValue):
-        tickets.put(ticket(token))
+def test_a_nested_combination_warns_until_a_migration_renames_it(memory):
+    memory.collection("Offers", unique=[("item.shop", "item.sku")]).put({"item": {"sku": "tea"}})
+    offer = make_dataclass("Offer", [("item", Item)])
+    with pytest.warns(RuntimeWarning, match=r"\('item.shop', 'item.code'\)"):
+        memory.collection(offer).put(offer(Item("rum")))
+    memory.migrate([Migration("code", "Offers", Rename("item.sku", "item.code"))])
+    newer = make_dataclass("Offer", [("item", Item)])
+    memory.collection(newer).put(newer(Item("gin")))
 
 
 def test_a_model_that_was_opened_too_early_gets_its_former_names(memory, monkeypatch):
@@ -135,14 +133,22 @@ def test_rql_and_the_schema_honour_a_former_mark(memory):
     assert steps.query("'@class' != $mark", mark="joined").ids == ["steps/3"]
 
 
-def test_a_delete_through_a_subclass_warns_before_it_takes_objects_of_the_base(memory):
-    memory.collection(Event).put_many([Event("ada"), Click("bob")])
+def test_a_delete_through_the_only_stored_subclass_does_not_warn(memory):
     clicks = memory.collection(Click, "Events")
+    clicks.put(Click("bob"))
     assert clicks.where(clicks.fields.user == "bob").delete() == 1
-    with pytest.raises(RuntimeWarning, match="may be objects of Event"):
-        clicks.where().delete()
-    with pytest.warns(RuntimeWarning):
-        assert clicks.where().delete() == 1
+
+
+def test_an_untyped_put_takes_neither_a_protocol_nor_type_arguments_for_a_lost_subclass(memory):
+    @dataclass
+    class HasUser(Protocol):
+        user: str
+
+    class Box(pydantic.BaseModel, Generic[T]):
+        content: T
+
+    memory.put("rows/1", make_dataclass("Row", [("event", HasUser)])(Event("ada")))
+    memory.put("rows/2", pydantic.create_model("Row", box=(Box, ...))(box=Box[int](content=1)))
 
 
 def test_an_untyped_put_warns_of_a_nested_subclass_that_it_does_not_mark(memory):
