@@ -1,8 +1,8 @@
 """Enforces a unique field against the documents whose value only their class can tell.
 
 The writer compares what is stored under the field's current name. But a class may read the value from a former name,
-convert it, as it does "10" or a UUID in upper case, or supply a default. So the writing program makes an extra check:
-it looks for another document whose object has the same value. The write guards those queries (`checked_writes.py`).
+convert it, as pydantic does "10", or supply a default. So the writing program makes an extra check: it looks for
+another document whose object has the same value. The write guards those queries (`checked_writes.py`).
 
 An older version of the program may store a former name at any time, so a renamed field is checked at each write. No
 version stores "10" for 10, or the name that only `populate_by_name` accepts, so the check for such values ends once
@@ -67,7 +67,6 @@ class ReadingCheck:
         # It only ever becomes NEVER, so a thread that sees an earlier value merely checks once more.
         self._converted = any_of(
             *(bounds.other_forms(path) for path in paths if path.form in _CONVERTED_FORMS),
-            *(bounds.respelt_uuids(path) for path in paths if path.form is Form.UUID),
             *(bounds.under_other_names(path) for path in paths if not path.has_history),
         )
 

@@ -699,11 +699,6 @@ def _of_uuids(path: FieldPath, uuids: Sequence[UUID]) -> _UpperAndLower:
     return clause, clause if path.form is Form.UUID else NEVER
 
 
-def respelt_uuids(path: FieldPath) -> Clause:
-    """Match the UUIDs that are not stored as a class writes them, in lower case and with hyphens."""
-    return any_of(other_uuids(path), Clause(f"exact(regex({path.text}, {{}}))", ("[A-F]",)))
-
-
 def other_uuids(path: FieldPath) -> Clause:
     """Match the UUIDs that are not spelt with the usual 36 characters."""
     return Clause(f"({path.text}.Length < 36 or {path.text}.Length > 36)")
