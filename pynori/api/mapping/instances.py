@@ -11,6 +11,7 @@ import gc
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, ValuesView
 from contextlib import suppress
+from functools import lru_cache
 from types import NoneType
 from typing import Any, Final, NamedTuple, get_args
 
@@ -18,7 +19,7 @@ from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.dumpers import dump_record, has_struct_tag
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.marks import CLASS, CLASS_SUFFIX
-from pynori.api.mapping.shapes import FieldShape, Shape, bare, shape_of
+from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, bare, shape_of
 from pynori.api.values import StoredFloat, decode_with_texts, registered, to_json
 from pynori.runtime.time.builtin import Builtin
 
@@ -147,37 +148,67 @@ def _holds_marked(value: object) -> bool:
     return False
 
 
-def find_lost_subclass(value: object, declared: tuple[type, ...] = ()) -> type | None:
+def find_lost_subclass(instance: object) -> type | None:
     """Return the class of a nested instance that would be stored without a mark, and read as one of its bases.
 
-    `declared` has the classes that the annotation of the value names. The value must have been written as JSON.
+    The instance must have been written as JSON, so that it has no cycle.
     """
-    kind = type(value)
+    kind: type = type(instance)
+    fields = _fields_with_classes(kind)
+    if not fields or registered(kind):
+        return None
+    for attribute, declared in fields:
+        if (lost := _find_lost_in(getattr(instance, attribute, None), declared)) is not None:
+            return None if is_marked(kind) else lost
+    return None
+
+
+def _find_lost_in(value: Any, declared: frozenset[type]) -> type | None:
+    """Do the same for the value of a field, whose annotation names the classes `declared`."""
+    kind: type = type(value)
+    if kind in declared:
+        return find_lost_subclass(value)
     if kind in SCALARS or registered(kind):
         return None
-    parts: list[tuple[Any, tuple[type, ...]]] = []
+    if isinstance(value, SEQUENCES):
+        kinds = set(map(type, value))
+        if kinds <= declared and not any(map(_fields_with_classes, kinds)):
+            return None
+        return next(filter(None, (_find_lost_in(item, declared) for item in value)), None)
     if isinstance(value, (dict, Mapping)):
-        parts = [(part, declared) for part in value.values()]
-    elif isinstance(value, SEQUENCES):
-        parts = [(part, declared) for part in value if type(part) not in SCALARS]
-    elif (shape := find_shape(value)) is not None and not is_marked(kind):
-        if kind not in declared and issubclass(kind, declared) and not has_struct_tag(kind):
-            return kind
-        for field in shape.fields:
-            part = shape.value_of(value, field)
-            if type(part) not in SCALARS and field.is_stored and not _has_serializer(field):
-                parts.append((part, _classes_in(field.kind)))
-    return next(filter(None, (find_lost_subclass(part, classes) for part, classes in parts if classes)), None)
+        return _find_lost_in(list(value.values()), declared)
+    if _generic_origin(kind) in declared or declared.isdisjoint(kind.__mro__) or has_struct_tag(kind):
+        return find_lost_subclass(value)
+    return None if is_marked(kind) else kind
 
 
-def _classes_in(annotation: Any) -> tuple[type, ...]:
+@lru_cache(CLASSES_CACHED)
+def _fields_with_classes(kind: type) -> tuple[tuple[str, frozenset[type]], ...]:
+    """Return the attributes of a class whose annotations name classes with fields, each with those classes."""
+    try:
+        shape = shape_of(kind)
+    except NameError:
+        return ()
+    if shape is None:
+        return ()
+    fields = (field for field in shape.fields if field.is_stored and not _has_serializer(field))
+    return tuple((field.attribute, classes) for field in fields if (classes := _classes_in(field.kind)))
+
+
+def _classes_in(annotation: Any) -> frozenset[type]:
     """Return the classes with fields that an annotation names."""
     parts = [annotation]
     for part in parts:
         parts += [inner for inner in get_args(bare(part)) if inner not in parts]
     with suppress(NameError):
-        return tuple(shape.of for shape in map(shape_of, parts) if shape and shape.library != "typed dict")
-    return ()
+        classes = [shape.of for shape in map(shape_of, parts) if shape and shape.library != "typed dict"]
+        return frozenset((*classes, *map(_generic_origin, classes)))
+    return frozenset()
+
+
+def _generic_origin(kind: type) -> type:
+    """Return `Box` for the subclass `Box[int]` that pydantic creates, and any other class as it is."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
 def mark_member(instance: object) -> dict[str, str]:
