@@ -79,6 +79,18 @@ def test_a_value_that_hides_another_is_reported(memory, read):
         read(memory.collection(Caller))
 
 
+def test_a_select_reads_no_whole_documents_unless_they_have_former_names(db, monkeypatch):
+    db.put("callers/1", {"calls": 1, "phone": "one"})
+    callers = db.collection(Caller)
+    selection = callers.where().limit(5)
+    with monkeypatch.context() as patch:
+        patch.delattr("pynori.api.querying.selection.project")
+        assert list(selection.select(callers.fields.calls, callers.fields.phone)) == [{"calls": 1, "phone": "one"}]
+    db.put("callers/1", {"calls": 1, "rings": 2})
+    with pytest.warns(RuntimeWarning, match="hides"):
+        assert list(selection.select(callers.fields.calls)) == [{"calls": 1}]
+
+
 def test_an_update_of_another_field_keeps_a_hidden_value(memory):
     memory.put("callers/1", {"calls": 0, "rings": 10})
     with pytest.warns(RuntimeWarning, match="hides"):

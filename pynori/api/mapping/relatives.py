@@ -21,7 +21,6 @@ from typing import Any, Literal, get_args, get_origin
 
 from pynori.api.mapping.history import has_declared_mark, marked_classes, marks_of
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
-from pynori.api.names import folded, plural
 
 _lock = threading.Lock()
 _partners: dict[type, frozenset[type]] = {}  # For each class, the members of all known unions that contain it.
@@ -91,15 +90,6 @@ def is_view_of(view: Shape, relative: str) -> bool:
 def has_base(kind: type) -> bool:
     """Return whether a class derives from one with fields, as which its objects could be read."""
     return any(shape is not None and shape.fields for shape in map(_shape_or_none, kind.__mro__[1:]))
-
-
-def base_named_by(collection: str, declared: Iterable[Shape]) -> type | None:
-    """Return the base of some classes whose objects are stored in this collection by default, if there is one."""
-    classes = {shape.of for shape in declared}
-    bases = (base for kind in classes for base in kind.__mro__[1:-1])
-    named = [base for base in bases if folded(plural(base.__name__)) == folded(collection)]
-    own_names = {kind.__name__ for kind in classes}
-    return next((base for base in named if base.__name__ not in own_names and _shape_or_none(base)), None)
 
 
 def _partners_of(classes: set[type]) -> set[type]:

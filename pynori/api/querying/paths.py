@@ -81,6 +81,7 @@ class Step(NamedTuple):
     is_key: bool = False  # It is the key of a dict, and not a field that a class declares.
     read_names: tuple[str, ...] = ()  # All its names in documents, the one that counts first, if it has several.
     has_history: bool = False  # as in `FieldShape`
+    has_former_names: bool = False  # `Formerly` declares some of its names.
 
 
 @dataclass(frozen=True, eq=False)
@@ -375,6 +376,7 @@ class FieldPath:
         read_names = tuple(dict.fromkeys([*field.read_names, field.name, *aliases])) if aliases else ()
         has_history = any(declared.has_history for declared in fields)
         step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names, has_history=has_history)
+        step = step._replace(has_former_names=any(declared.former_names for declared in fields))
         path = self._longer(step, _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
         is_tag = all(get_origin(other.kind) is Literal for other in fields)
@@ -432,7 +434,13 @@ class FieldPath:
 def _spellings_of(step: Step) -> Iterable[Step]:
     for name in step.read_names or [step.name]:
         rql = name_of_items(name_in_rql(name)) if step.rql.endswith(("[]'", "[]")) else name_in_rql(name)
-        yield step._replace(name=name, rql=step.rql if name == step.name else rql, read_names=(), has_history=False)
+        yield step._replace(
+            name=name,
+            rql=step.rql if name == step.name else rql,
+            read_names=(),
+            has_history=False,
+            has_former_names=False,
+        )
 
 
 def _uses_enum_values(shape: Shape) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from types import NoneType
 from typing import Any
 
@@ -40,9 +40,24 @@ def projection_test(model: Model[Any], paths: Sequence[FieldPath]) -> Callable[[
 
 
 def _is_projected_plainly(path: FieldPath) -> bool:
-    # Only the class's reader sees, and reports, a value that the current name hides.
-    counts_first = path.spellings[0].rql == path.rql and not path.has_history
+    counts_first = path.spellings[0].rql == path.rql
     return path.reading is Reading.PLAIN and counts_first and not (path.is_fanned_out or path.is_ambiguous)
+
+
+def former_columns(paths: Sequence[FieldPath]) -> dict[str, FieldPath]:
+    """Return further columns, by title, which show whether a document has a value under a former name."""
+    renamed = [path for path in paths if any(step.has_former_names for step in path.steps)]
+    spellings = (spelling for path in renamed for spelling in path.spellings[1:])
+    return {f"@former{position}": spelling for position, spelling in enumerate(spellings)}
+
+
+def without_former_columns(projections: Sequence[msgspec.Raw], titles: Iterable[str]) -> list[msgspec.Raw] | None:
+    """Remove the `former_columns`. Return None if one has a value, since only the class reports a hidden value."""
+    nulls = b"".join(b',"%s":null' % title.encode() for title in titles)
+    texts = list(map(bytes, projections))
+    if any(text.count(nulls) != 1 for text in texts):
+        return None
+    return [msgspec.Raw(text.replace(nulls, b"")) for text in texts]
 
 
 def _is_null_none(path: FieldPath) -> bool:

@@ -30,12 +30,10 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.computed import Computed
 from pynori.api.connected import running_transactions
-from pynori.api.document import Document, members_of
+from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
-from pynori.api.mapping.marks import CLASS
-from pynori.api.mapping.relatives import base_named_by
 from pynori.api.names import folded, quoted
 from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
@@ -55,7 +53,14 @@ from pynori.api.querying.needed_fields import tests_subclass
 from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
-from pynori.api.querying.projection import are_read_as_stored, project, projection_test, with_ids
+from pynori.api.querying.projection import (
+    are_read_as_stored,
+    former_columns,
+    project,
+    projection_test,
+    with_ids,
+    without_former_columns,
+)
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.summaries import Summary
@@ -73,7 +78,6 @@ from pynori.errors import (
     SeveralMatches,
     TimeoutExpired,
 )
-from pynori.runtime.reporting.callers import warn_caller
 
 T = TypeVar("T")
 _Query = Criteria  # the name in the pickles of version 0.3.0
@@ -404,8 +408,14 @@ class Selection(Generic[T]):
         is_long = take > limits.BY_QUERY_BATCH  # Testing all candidates then costs less than testing the page here.
         if is_long and are_read_as_stored(matching, paths):
             return self._ask_for_page(matching, select, take)
+        former = former_columns(paths)
+        select += "".join(f", {_selected(path)} as {quoted(title)}" for title, path in former.items())
         if is_as_read is None or (answer := self._ask_for_page(matching, select, take)) is None:
             return None
+        if former:
+            if (projections := without_former_columns(answer.results, former)) is None:
+                return None
+            answer.results[:] = projections
         return answer if all(map(is_as_read, map(bytes, answer.results))) else None
 
     def _ask_for_page(self, matching: Matching[T], select: str, take: int) -> Answer | None:
@@ -520,7 +530,6 @@ class Selection(Generic[T]):
             DocumentDoesNotFit: The match of a condition is not valid for the class. The call stops, and leaves it.
         """
         model = self._documents.model
-        self._warn_of_unmarked_matches()
         edit = None if self._query.is_paged else self._edit(lambda: Plan(type=type_of(model), deletes=True))
         if edit is not None and (edited := edit.run()) is not None:
             return edited.match_count
@@ -555,20 +564,6 @@ class Selection(Generic[T]):
         if self._scope is not None:
             return None
         return ConditionalEdit.of(self._documents, AllOf.of(*self._query.conditions), make_plan)
-
-    def _warn_of_unmarked_matches(self) -> None:
-        """Warn before a delete through a subclass takes a document that may be an object of its base or a sibling."""
-        model = self._documents.model
-        if (base := base_named_by(self._documents.name, model.shapes)) is None or model.is_tagged:
-            return
-        matching = self._matching(writes=True)
-        rows = self._page(matching) if self._query.is_paged else matching.stream(wanted=1)
-        if any(CLASS not in members_of(row.stored.json) for row in rows):
-            warn_caller(
-                f"this delete through a subclass of {base.__name__} takes documents without a mark, which may be "
-                f"objects of {base.__name__} or of another subclass. Store and delete the objects of all these "
-                f"classes through db.collection({base.__name__})."
-            )
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
