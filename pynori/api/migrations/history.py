@@ -10,10 +10,12 @@ import msgspec
 from pynori.api.backend import Backend, Command
 from pynori.api.document import body_of
 from pynori.api.migrations.definitions import Migration, MigrationState, identify
+from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.errors import InvalidArgument, OperationFailed
+from pynori.runtime.reporting.callers import warn_caller
 
 MIGRATIONS: Final = "@migrations"
 SEQUENCE_ID: Final = "@migration-sequence"
@@ -115,8 +117,8 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
     for migration in migrations:
         record = records.get(key_of(migration))
         if record is None:
-            _refuse_repeating(migration, latest, unlisted)
             _refuse_skipping(migration, previous_keys, unlisted)
+            _check_repetition(migration, latest, unlisted)
             pending_name = migration.name
         elif record.position:
             if pending_name or record.position < latest.position:
@@ -130,18 +132,24 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
             previous_keys.update(key for key, copy in records.items() if copy.position == record.position)
 
 
-def _refuse_repeating(pending: Migration, latest: Record, unlisted: list[tuple[MigrationState, Record]]) -> None:
-    """Refuse a new migration with the function of a recorded one that the list lacks.
+def _check_repetition(pending: Migration, latest: Record, unlisted: list[tuple[MigrationState, Record]]) -> None:
+    """Refuse a new migration with the function of a recorded one that the list lacks. Warn if it only resembles that.
 
     Those before `latest`, the last recorded one that precedes it in the list, have been dropped for their age.
     """
     for state, record in reversed(unlisted):
-        if not 0 < record.position < latest.position and is_renamed(pending, state, record):
+        if 0 < record.position < latest.position or not is_renamed(pending, state, record):
+            continue
+        exact = exact_fingerprint_of(pending.change)
+        advice = f"If you have renamed it, restore the name '{state.name}'."
+        if isinstance(pending.change, Rename) or (exact is not None and exact == record.exact_fingerprint):
             raise InvalidArgument(
-                f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
-                f"list lacks, with the function of '{pending.name}'. If you have renamed it, restore the name "
-                f"'{state.name}'. To apply the function a second time, list both."
+                f"the database has run the migration '{state.name}', which the list lacks, with the function of "
+                f"'{pending.name}'. {advice} To apply the function a second time, list both."
             )
+        if exact is None or record.exact_fingerprint is None:
+            message = f"the migration '{pending.name}' resembles '{state.name}', which has run, and runs as a new one."
+            warn_caller(f"{message} {advice}", UserWarning)
 
 
 def _refuse_skipping(
@@ -150,7 +158,9 @@ def _refuse_skipping(
     """Refuse a new migration in the place of a recorded one, or on top of one that is half done."""
     for state, record in unlisted:
         is_in_the_way = not record.finished and folded(state.collection) == folded(pending.collection)
-        has_same_place = bool(record.after) and record.after in previous_keys
+        has_same_place = bool(record.position) and record.after in previous_keys
+        if has_same_place and not record.after:  # Any list may begin with a new migration.
+            has_same_place = is_renamed(pending, state, record)
         if is_in_the_way or has_same_place:
             raise InvalidArgument(
                 f"the database has {'run' if record.finished else 'begun'} the migration '{state.name}', which the "
