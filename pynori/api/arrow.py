@@ -270,29 +270,34 @@ def _json_texts(values: list[Any], notes: ColumnNotes) -> Any:
     return pa.array([None if value is None else json_text(value) for value in values], pa.large_string())
 
 
-def rows_of(table: Any, vectors: Container[str] = ()) -> Generator[dict[str, Any], None, None]:
+def rows_of(
+    table: Any, vectors: Container[str] = (), written: Container[str] | None = None
+) -> Generator[dict[str, Any], None, None]:
     """Yield the rows of a data frame, or of anything with `__arrow_c_stream__`, as dicts. Raises InvalidArgument.
 
-    `vectors` names the columns whose cells may be yielded as NumPy arrays instead of lists.
+    `vectors` names the columns whose cells may be yielded as NumPy arrays instead of lists. `written` names those
+    that are checked for infinite numbers, by default all.
     """
     try:
         if isinstance(table, loaded("pandas", "DataFrame") or ()):
-            yield from _rows_of_pandas(table)
+            yield from _rows_of_pandas(table, written)
             return
         if type(table).__name__ == "LazyFrame":
             table = table.collect()
         if isinstance(table, loaded("polars", "DataFrame") or ()) and loaded("polars", "Object") in table.dtypes:
-            yield from _rows_with_objects(table)
+            yield from _rows_with_objects(table, written)
             return
         if type(table).__name__ == "DuckDBPyRelation":
-            yield from _rows_of_relation(table, vectors)
+            yield from _rows_of_relation(table, vectors, written)
             return
-        yield from _rows_of_stream(table, vectors)
+        yield from _rows_of_stream(table, vectors, written)
     except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error}") from error
 
 
-def _rows_of_stream(table: Any, vectors: Container[str]) -> Generator[dict[str, Any], None, None]:
+def _rows_of_stream(
+    table: Any, vectors: Container[str], written: Container[str] | None
+) -> Generator[dict[str, Any], None, None]:
     with pa.RecordBatchReader.from_stream(table) as reader:
         # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
         # filtered frame, and is dropped.
@@ -313,27 +318,32 @@ def _rows_of_stream(table: Any, vectors: Container[str]) -> Generator[dict[str, 
                 )
                 yield from _rows(
                     names,
-                    [_vectors_of(column) if name in vectors else cells_of(name, column) for name, column in columns],
+                    [
+                        _vectors_of(column) if name in vectors else cells_of(name, column, written)
+                        for name, column in columns
+                    ],
                 )
 
 
-def _rows_with_objects(frame: Any) -> Iterator[dict[str, Any]]:
+def _rows_with_objects(frame: Any, written: Container[str] | None) -> Iterator[dict[str, Any]]:
     """Yield the rows of a Polars frame with Python objects, of which its Arrow export has only the addresses."""
     for part in frame.iter_slices(limits.PUT_MANY_DOCUMENTS):
         columns = [
-            check_finite(column.name, list(map(_cell, column.to_list())))
+            check_finite(column.name, list(map(_cell, column.to_list())), written)
             if column.dtype == loaded("polars", "Object")
-            else cells_of(column.name, column.to_arrow())
+            else cells_of(column.name, column.to_arrow(), written)
             for column in part.get_columns()
         ]
         yield from _rows(frame.columns, columns)
 
 
-def _rows_of_relation(relation: Any, vectors: Container[str]) -> Iterator[dict[str, Any]]:
+def _rows_of_relation(
+    relation: Any, vectors: Container[str], written: Container[str] | None
+) -> Iterator[dict[str, Any]]:
     """Yield the rows of a DuckDB relation, with the values that its Arrow export would change."""
     columns = zip(relation.columns, relation.types, strict=True)
     unsigned = [(name, kind) for name, kind in columns if "UHUGEINT" in str(kind)]
-    with contextlib.closing(_rows_of_stream(_with_strings(relation), vectors)) as rows:
+    with contextlib.closing(_rows_of_stream(_with_strings(relation), vectors, written)) as rows:
         for row in rows:
             for name, kind in unsigned:
                 row[name] = _as_unsigned(row[name], kind)
@@ -382,7 +392,7 @@ def _vectors_of(column: Any) -> list[Any]:
     return list(numbers.to_numpy().reshape(len(column), -1))
 
 
-def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
+def _rows_of_pandas(frame: Any, written: Container[str] | None) -> Iterator[dict[str, Any]]:
     """Yield the rows of a pandas frame. Each column is converted by itself, since Arrow has no type for mixed
     objects.
     """
@@ -395,15 +405,17 @@ def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
     )
     for start in range(0, len(frame), limits.PUT_MANY_DOCUMENTS):
         part = frame.iloc[start : start + limits.PUT_MANY_DOCUMENTS]
-        yield from _rows(names, [_pandas_cells(part.iloc[:, position]) for position in range(len(names))])
+        yield from _rows(
+            names, [_pandas_cells(name, part.iloc[:, position], written) for position, name in enumerate(names)]
+        )
 
 
-def _pandas_cells(column: Any) -> list[Any]:
+def _pandas_cells(name: str, column: Any, written: Container[str] | None) -> list[Any]:
     """Return the cells of a pandas column as Python values, with None for the missing ones."""
     if not str(column.dtype).startswith(("object", "period", "interval", "category")):
-        return cells_of(str(column.name), pa.array(column, from_pandas=True))
+        return cells_of(name, pa.array(column, from_pandas=True), written)
     pairs = zip(column.tolist(), column.isna(), strict=True)
-    return check_finite(str(column.name), [None if is_missing else _cell(cell) for cell, is_missing in pairs])
+    return check_finite(name, [None if is_missing else _cell(cell) for cell, is_missing in pairs], written)
 
 
 def _cell(value: Any) -> Any:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Container, Iterator
 from contextlib import suppress
 from types import NoneType
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from pynori.api.precise_times import duration_of, with_nanoseconds
 from pynori.errors import InvalidArgument
@@ -19,16 +20,28 @@ _OPAQUE_EXTENSIONS = ("arrow.opaque", "pandas.period")
 _UNITS_PER_DAY = {"s": 86_400, "ms": 86_400 * 10**3, "us": 86_400 * 10**6, "ns": 86_400 * 10**9}
 
 
-def cells_of(name: str, column: Any) -> list[Any]:
-    """Return the cells of the column with this name. Raises InvalidArgument."""
-    types = list(_types_within(column.type))
-    cells = _convert(name, column, types)
-    return check_finite(name, cells) if any(map(pa.types.is_floating, types)) else cells
+def cells_of(name: str, column: Any, written: Container[str] | None) -> list[Any]:
+    """Return the cells of the column with this name, checked as by `check_finite`. Raises InvalidArgument."""
+    cells = _convert(name, column, list(_types_within(column.type)))
+    return check_finite(name, cells, written) if _may_have_infinity(column) else cells
 
 
-def check_finite(name: str, cells: list[Any]) -> list[Any]:
-    """Return the cells of a column, with a warning if they have an infinite float."""
-    if _has_infinity(cells):
+def _may_have_infinity(column: Any) -> bool:
+    """Search the flat values of the usual types, which is much faster than a search of the cells."""
+    if not any(map(pa.types.is_floating, _types_within(column.type))):
+        return False
+    if isinstance(column, pa.FloatArray | pa.DoubleArray):
+        return bool(pc.any(pc.is_inf(column)).as_py())
+    if isinstance(column, pa.StructArray):
+        return any(map(_may_have_infinity, column.flatten()))
+    if type(column) in (pa.ListArray, pa.LargeListArray, pa.FixedSizeListArray):
+        return _may_have_infinity(column.flatten())
+    return True
+
+
+def check_finite(name: str, cells: list[Any], written: Container[str] | None) -> list[Any]:
+    """Return the cells of a column, and warn of an infinite float if it is among the `written` ones (None for all)."""
+    if (written is None or name in written) and _has_infinity(cells):
         warn_caller(
             f"the column '{name}' has infinite numbers, which JSON cannot hold. Where they are written, they become "
             "null or are refused by the class.",

@@ -49,9 +49,6 @@ class ColumnTypes(Protocol):
 
     def has_integers(self, path: Path) -> bool: ...
 
-    def is_declared_string(self, path: Path) -> bool:
-        """Return whether the class has strings at a path, whose spelling counts even if they look like timestamps."""
-
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
         """Return the stored JSON behind the cell of the original that a document's new cell is a copy of, or None."""
 
@@ -65,7 +62,9 @@ def is_same_cell(cell: Any, read: Any, is_in_list: bool = False) -> bool:
     if isinstance(cell, list) and isinstance(read, list):
         pairs = zip(cell, read, strict=True)
         return len(cell) == len(read) and all(is_same_cell(item, read_item, True) for item, read_item in pairs)
-    if (type(cell) is not str or type(read) is not str) and _is_time(cell) and _is_time(read):
+    if type(cell) is str and isinstance(read, date | PreciseTime):
+        return _spells(cell, read)
+    if isinstance(cell, date | PreciseTime) and isinstance(read, date | PreciseTime):
         is_comparable = is_in_list or _has_zone(cell) == _has_zone(read)  # A list in pandas loses its time zone.
         return is_comparable and _is_same_instant(cell, read)
     if type(cell) is int and isinstance(read, date | PreciseTime):
@@ -90,8 +89,6 @@ def merge_cell(text: msgspec.Raw | None, cell: Any, path: Path, types: ColumnTyp
         return _merge_object(text if isinstance(value, dict) else None, cell, path, types, is_in_place)
     if isinstance(cell, list):
         return _merge_list(text if isinstance(value, list) else None, cell, path, types, is_in_place)
-    if type(cell) is str and cell != value and types.is_declared_string(path):
-        return cell
     if text is not None and _shows(cell, value, text):
         return text
     if type(value) is int and type(cell) is float and min(abs(value), abs(cell)) >= _EXACT_INTEGERS_END:
@@ -262,7 +259,7 @@ def outline_of(value: Any) -> Hashable:
 
 def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
     """Return whether a table would show a stored scalar as this cell. `text` is its JSON, and `value` that decoded."""
-    if isinstance(cell, date | PreciseTime) or (_is_time(cell) and _is_time(value)):
+    if isinstance(cell, date | PreciseTime):
         return isinstance(value, str) and _is_same_instant(cell, value) and _has_zone(cell) <= _has_zone(value)
     if type(cell) is int and isinstance(value, str):
         return cell == _instant(value)
@@ -272,9 +269,14 @@ def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
     return bool(cell == value) if type(cell) is type(value) else json_of(cell) == text
 
 
-def _is_time(cell: Any) -> bool:
-    """Return whether a cell is a date or a timestamp, or the string of one, as after a trip through a CSV file."""
-    return isinstance(cell, date | PreciseTime) or (type(cell) is str and _TIMESTAMP.fullmatch(cell) is not None)
+def _spells(cell: str, read: date | PreciseTime) -> bool:
+    """Return whether a string is exactly the date or timestamp of a table, as after a trip through a CSV file."""
+    text = read if isinstance(read, str) else read.isoformat()
+    if not (_TIMESTAMP.fullmatch(cell) and moment_of(cell) and moment_of(text)):
+        return False
+    has_same_type = (":" in cell) == (":" in text)
+    has_same_offset = datetime.fromisoformat(cell).utcoffset() == datetime.fromisoformat(text).utcoffset()
+    return has_same_type and has_same_offset and _instant(cell) == _instant(text)
 
 
 def _is_same_instant(cell: date | str, read: date | str) -> bool:

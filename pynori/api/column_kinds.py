@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from datetime import date, time, timedelta
 from decimal import Decimal
-from typing import Any, NewType, Union, cast, get_args
+from enum import Enum
+from typing import Any, Literal, NewType, Union, cast, get_args
+from uuid import UUID
 
 from pynori.api.mapping import shapes
 from pynori.api.mapping.history import marks_of
 from pynori.api.mapping.marks import sole_shape_marked
+
+SCALARS = (int, float, str, bytes, bytearray, Decimal, date, time, timedelta, UUID)
 
 
 def classes_of(kind: Any) -> list[shapes.Shape]:
@@ -31,11 +36,12 @@ def item_kind(kind: Any) -> Any:
     return _union([item for option in sequences for item in get_args(shapes.bare(option)) if item is not ...])
 
 
-def declares_string(kind: Any, path: Iterable[str | None]) -> bool:
-    """Return whether an annotation has strings at a path, which has None for the items of a list."""
-    for step in path:
-        kind = item_kind(kind) if step is None else member_kind(kind, step)
-    return any(shapes.is_a(option, str) for option in shapes.options_of(kind))
+def excludes_objects(kind: Any) -> bool:
+    """Return whether an annotation certainly has no value that is stored as an object."""
+    return all(
+        shapes.is_a(option, (*SCALARS, Enum)) or shapes.is_sequence(option) or shapes.origin_of(option) is Literal
+        for option in shapes.options_of(kind)
+    )
 
 
 def current_mark(kind: Any, mark: Any) -> Any:

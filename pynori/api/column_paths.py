@@ -8,10 +8,12 @@ from typing import Any
 import msgspec
 
 from pynori.api.cells import Path, Row, values_at
+from pynori.api.column_kinds import classes_of, excludes_objects, member_kind
 from pynori.api.document import members_of
 from pynori.api.mapping.origins import is_object
 from pynori.api.mapping.shapes import FieldShape, Shape, is_mapping, options_of, shape_of
 from pynori.errors import InvalidArgument
+from pynori.runtime.reporting.callers import warn_caller
 
 Names = tuple[str, ...]  # of nested properties, the outermost first
 
@@ -39,16 +41,86 @@ def is_nested_field(classes: Iterable[Shape], column: str) -> bool:
     return field is not None and any(shape_of(kind) or is_mapping(kind) for kind in options_of(field.kind))
 
 
-def split_path(path: Path) -> Path:
-    """Return a path within a flattened column, such as `address.city`, as a path within its top-level property."""
-    return *str(path[0]).split("."), *path[1:]
+def split_column(column: str, kind: Any, values_of: Callable[[str], list[Any]]) -> Names:
+    """Return the names in a flattened column, whose keys may have dots themselves. Warn if nothing tells where.
+
+    `kind` is the class of the rows, or Any. `values_of` gives the stored values of a top-level property.
+    """
+    root, _, rest = column.partition(".")
+    names = [root]
+    while "." in rest:
+        field = _field_named(classes_of(kind), names[-1])
+        kind = member_kind(kind, names[-1]) if field is None else field.kind
+        keys = _leading_keys(rest)
+        key = next((key for key in keys if _field_named(classes_of(kind), key)), None)
+        if key is None and excludes_objects(member_kind(kind, rest)):
+            key = rest
+        if key is None:
+            key = _stored_key(keys, values_at(values_of(root), tuple(names[1:]))) or _mapping_key(keys, kind)
+        if key is None:
+            warn_caller(
+                f"the column '{column}' is stored as nested objects, although '{rest}' may be one key. "
+                f"To control that, write the whole field '{root}' instead.",
+                UserWarning,
+            )
+            return *names, *rest.split(".")
+        if key == rest:
+            break
+        names.append(key)
+        rest = rest.removeprefix(f"{key}.")
+    return *names, rest
+
+
+def _leading_keys(column: str) -> list[str]:
+    """Return the keys that a dotted name may begin with, the longest first."""
+    parts = column.split(".")
+    return [".".join(parts[:count]) for count in range(len(parts), 0, -1)]
+
+
+def _stored_key(keys: list[str], values: list[Any]) -> str | None:
+    """Choose from a result of `_leading_keys`: the whole name if a value has it, or a key that holds an object."""
+    objects = [value for value in values if isinstance(value, dict)]
+    if any(keys[0] in value for value in objects):
+        return keys[0]
+    return next((key for key in keys if any(isinstance(value.get(key), dict) for value in objects)), None)
+
+
+def _mapping_key(keys: list[str], kind: Any) -> str | None:
+    """Choose from a result of `_leading_keys`: a key of a mapping whose declared values can hold the rest."""
+    for key in keys[1:]:
+        value_kind = member_kind(kind, key)
+        name = keys[0].removeprefix(f"{key}.").partition(".")[0]
+        if _field_named(classes_of(value_kind), name) or (len(keys) == 2 and is_mapping(value_kind)):
+            return key
+    return None
+
+
+def find_names(holder: Any, column: str) -> Names | None:
+    """Return the path of a column in an object, given as a dict or as JSON, or None. Longer keys come first."""
+    if isinstance(holder, msgspec.Raw) and is_object(holder):
+        holder = members_of(holder)
+    if not isinstance(holder, dict):
+        return None
+    if holder.get(column) is not None:  # A table pads its objects with None.
+        return (column,)
+    for key in _leading_keys(column)[1:]:
+        if inner := find_names(holder.get(key), column.removeprefix(f"{key}.")):
+            return key, *inner
+    return None
+
+
+def path_in(rows: Iterable[Row], path: Path) -> Path:
+    """Return where some rows or documents have a path that may begin with a flattened column."""
+    column = str(path[0])
+    places = ((column,) if column in row else find_names(row, column) for row in rows)
+    return *next(filter(None, places), path[:1]), *path[1:]
 
 
 def cell_in(row: Row, column: str) -> Any:
     """Return the cell of a row, or the part of a cell that flattening would put into a column, or None."""
     if column in row or "." not in column:
         return row.get(column)
-    return next(iter(values_at([row], split_path((column,)))), None)
+    return next(iter(values_at([row], path_in([row], (column,)))), None)
 
 
 def nest_cells(row: Row, resolve: Callable[[str], Names]) -> Row:

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from pynori.api.cells import ColumnTypes, Row, exact_value, is_same_cell, is_shown_inexactly, merge_cell, outline_of
-from pynori.api.column_paths import cell_in, text_at
+from pynori.api.column_paths import cell_in, find_names, text_at
 from pynori.api.document import members_of
 from pynori.api.mapping.origins import is_list, is_object, texts_of_items
 
@@ -69,7 +69,8 @@ def _sole_value(texts: list[msgspec.Raw]) -> msgspec.Raw | None:
 
 
 def _text_of(document: bytes, name: str) -> msgspec.Raw:
-    return members_of(document).get(name) or text_at(msgspec.Raw(document), name.split(".")) or msgspec.Raw(b"null")
+    text = msgspec.Raw(document)
+    return text_at(text, find_names(text, name) or (name,)) or msgspec.Raw(b"null")
 
 
 def _has_offset(cell: Any) -> bool:

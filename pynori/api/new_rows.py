@@ -8,27 +8,23 @@ that has happened.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import cache, partial
+from functools import cache
 from itertools import chain
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
-from uuid import UUID
 
 import msgspec
 
 from pynori.api.cells import Path, Row, decode_edited, is_exact_integer, is_json, values_at
-from pynori.api.column_kinds import classes_of, family_of, kinds_within
+from pynori.api.column_kinds import SCALARS, classes_of, family_of, kinds_within
 from pynori.api.column_notes import labelled_paths
-from pynori.api.column_paths import is_nested_field, nest_cells, split_path
+from pynori.api.column_paths import Names, is_nested_field, nest_cells, split_column
 from pynori.api.mapping import shapes
 from pynori.api.mapping.marks import CLASS, sole_shape_marked
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
-
-_SCALARS = (int, float, str, bytes, bytearray, Decimal, date, time, timedelta, UUID)
 
 
 class NewRows:
@@ -46,8 +42,7 @@ class NewRows:
         self._has_tuples = any(map(_may_be_widened, kinds))
         self._has_padding = any(map(_may_be_padded, kinds))
         self._warned: set[tuple[str, str]] = set()
-        self._is_nested_field = cache(partial(is_nested_field, classes_of(kind)))
-        self.object_names: set[str] = set()  # of further properties that are known to hold objects
+        self._paths: dict[str, Names] = {}  # of the columns that have been used
         self._is_changed_by_table = (
             bool(self._json_paths or self._doubtful_paths) or self._has_tuples or self._has_padding
         )
@@ -55,24 +50,37 @@ class NewRows:
     def restore_all(self, rows: Iterator[Row]) -> Iterator[Row]:
         """Yield the values that the rows stand for. The first row tells whether the table has flattened columns."""
         for first in rows:
-            is_needed = self._is_changed_by_table or any(map(self.is_flattened, first))
+            is_needed = self._is_changed_by_table or any(len(self.path_of(column)) > 1 for column in first)
             all_rows = chain([first], rows)
             yield from map(self.restore, all_rows) if is_needed else all_rows
 
-    def is_flattened(self, column: str) -> bool:
-        """Return whether the dots in a column's name lead into an object, rather than being part of a name."""
-        return "." in column and (self._is_nested_field(column) or column.partition(".")[0] in self.object_names)
+    def path_of(self, column: str) -> Names:
+        """Return the names that a column stands for. Its dots are part of one name unless they lead into an object."""
+        if column not in self._paths:
+            is_nested = is_nested_field(classes_of(self._kind), column)
+            self._paths[column] = split_column(column, self._kind, lambda _: []) if is_nested else (column,)
+        return self._paths[column]
+
+    def note_objects(self, column: str, objects: list[Row]) -> None:
+        """Resolve a dotted column by some stored objects that it leads into. Warn if earlier rows went elsewhere."""
+        path = split_column(column, self._kind, lambda _: objects)
+        if self._paths.get(column, path) != path:
+            self._warn(
+                column,
+                f"leads into a stored object as {list(path)}, but the earlier rows were stored with it as "
+                f"{list(self._paths[column])}. Write the whole field '{path[0]}' instead.",
+            )
+        self._paths[column] = path
 
     def restore(self, row: Row) -> Row:
         """Return the value that a row stands for."""
-        flattened = {name for name in row if self.is_flattened(name) and row.get(name.partition(".")[0]) is None}
-        value = (
-            nest_cells(row, lambda name: tuple(name.split(".")) if name in flattened else (name,)) if flattened else row
-        )
+        paths = (self.path_of(name) for name in row if "." in name)
+        flattened = {".".join(path): path for path in paths if len(path) > 1 and row.get(path[0]) is None}
+        value = nest_cells(row, lambda name: flattened.get(name, (name,))) if flattened else row
         if self._has_tuples or (self._has_padding and _has_nulls(value)):
             value = self.as_declared(value, self._kind, "")
         for path in self._json_paths:
-            value = _decode_at(value, split_path(path) if path[0] in flattened else path)
+            value = _decode_at(value, (*flattened.get(str(path[0]), path[:1]), *path[1:]))
         for path in self._doubtful_paths:
             if any(map(is_json, values_at([row], path))):
                 self._warn(
@@ -184,7 +192,7 @@ def _refuses_none(kind: Any) -> bool:
     is_container = any(
         test(kind) for test in (shapes.is_sequence, shapes.is_mapping, shapes.is_array, shapes.is_vector)
     )
-    return is_container or shapes.is_a(kind, _SCALARS)
+    return is_container or shapes.is_a(kind, SCALARS)
 
 
 def _has_nulls(cell: Any) -> bool:

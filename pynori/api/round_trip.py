@@ -25,9 +25,9 @@ from pynori.api.cells import (
     omitted_names,
     values_at,
 )
-from pynori.api.column_kinds import current_mark, declares_string
+from pynori.api.column_kinds import current_mark
 from pynori.api.column_notes import labelled_paths
-from pynori.api.column_paths import Names, current_names, refuse_overlaps, split_path, text_at, with_value_at
+from pynori.api.column_paths import Names, current_names, find_names, refuse_overlaps, text_at, with_value_at
 from pynori.api.copied_cells import has_kept_parts
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
@@ -103,9 +103,14 @@ class RowTarget:
         return text_at(self._shown.get(root), inner)
 
     def _path_of(self, column: str) -> Names:
-        """Resolve a column. A property that a table shows under that very name comes first."""
+        """Resolve a column. The keys that this document has come first."""
         path = self._resolve(column)
-        return (column,) if path != (column,) and column in self._shown else path
+        if path == (column,) or column in self._shown:
+            return (column,)
+        if column.count(".") < 2:
+            return path
+        inner = find_names(self._shown.get(path[0]), ".".join(path[1:]))
+        return path if inner is None else (path[0], *inner)
 
     def for_version(self, text: bytes) -> RowTarget:
         """Return another version of the document, given as JSON, as a row of the same table."""
@@ -286,16 +291,6 @@ def _has_stored_parts(value: Any) -> bool:
     return isinstance(value, msgspec.Raw)
 
 
-def string_test(model: Model[Any]) -> Callable[[Path], bool]:
-    """Return the function that implements `ColumnTypes.is_declared_string` for a collection."""
-
-    @cache
-    def is_declared_string(path: Path) -> bool:
-        return declares_string(model.kind, path) or declares_string(model.kind, split_path(path))
-
-    return is_declared_string
-
-
 class CollectionTypes:
     """The `ColumnTypes` of a table without an original. Each column is queried at its first use."""
 
@@ -305,7 +300,6 @@ class CollectionTypes:
         self._json_paths = labelled_paths(table, allows_edits=True)
         self._documents = documents
         self._is_mixed = cache(self._query_is_mixed)
-        self._is_declared_string = string_test(documents.model)
 
     def has_json_text(self, path: Path) -> bool:
         return path in self._json_paths
@@ -315,9 +309,6 @@ class CollectionTypes:
 
     def has_integers(self, path: Path) -> bool:
         return False
-
-    def is_declared_string(self, path: Path) -> bool:
-        return self._is_declared_string(path)
 
     def find_copied(self, id: str, column: str, cell: Any) -> msgspec.Raw | None:
         return None
@@ -344,22 +335,29 @@ class RoundTrip:
         self._types = CollectionTypes(documents, table)
         self._resolve = cache(self._find_path)
         self._forms = forms_for(documents.model)
+        self._nested_columns: set[str] = set()  # those that lead into an object of a replaced document
         self._warns = not overwrite
         self._has_existing = False  # whether any row so far has had a document
         self._missing_id = ""  # the id of a row that looks as if it was read, and has no document
 
     def _find_path(self, column: str) -> Names:
-        names = column.split(".") if self.new_rows.is_flattened(column) else [column]
-        return current_names(self._documents.model.shapes, names)
+        return current_names(self._documents.model.shapes, self.new_rows.path_of(column))
 
     def note_objects(self, row: Row, documents: Iterable[Stored | None]) -> None:
         """Take a column such as `address.city` for a nested field if a document to replace has an object `address`."""
-        roots = {column.partition(".")[0] for column in row if "." in column} - self.new_rows.object_names
-        if not roots:
+        columns = [column for column in row if "." in column and column not in self._nested_columns]
+        if not columns:
             return
-        for stored in filter(None, documents):
-            members = members_of(stored.json)
-            self.new_rows.object_names |= {root for root in roots & members.keys() if is_object(members[root])}
+        all_members = [members_of(stored.json) for stored in documents if stored is not None]
+
+        @cache
+        def objects_in(root: str) -> list[Row]:
+            return [decode(members[root]) for members in all_members if root in members and is_object(members[root])]
+
+        for column in columns:
+            if objects := objects_in(column.partition(".")[0]):
+                self.new_rows.note_objects(column, objects)
+                self._nested_columns.add(column)
         self._resolve.cache_clear()
 
     def body_over(self, stored: Stored, row: Row) -> bytes:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from pynori.api.backend import Backend
 from pynori.api.bulk import key_in
 from pynori.api.cells import Row
 from pynori.api.documents import Documents
@@ -22,7 +23,7 @@ WrittenCells = dict[str, dict[str, bytes]]
 
 @dataclass(slots=True)
 class WriteRecord:
-    """The cells that were written with one original."""
+    """The cells that were written with one original into one database."""
 
     confirmed: WrittenCells = field(default_factory=dict)
     unconfirmed: WrittenCells = field(default_factory=dict)  # of the transactions whose outcome is unknown
@@ -33,14 +34,20 @@ class WriteRecord:
             record.setdefault(name, {}).update(versions)
 
 
-_records: dict[int, WriteRecord] = {}  # by the identity of an original, since tables are not hashable
+# By the identity of an original, since tables are not hashable, and then by the location and id of a database.
+_records: dict[int, dict[tuple[str, str], WriteRecord]] = {}
 
 
-def record_of(original: Any) -> WriteRecord:
-    """Return the record of what was written with an original. It lives as long as that does."""
+def record_of(original: Any, backend: Backend) -> WriteRecord:
+    """Return the record of what was written with an original into a database. It lives as long as the original.
+
+    A server's database is known by its address, since each node has another id. Through a second address, the earlier
+    writes are thus conflicts.
+    """
     if id(original) not in _records:
         weakref.finalize(original, _records.pop, id(original), None)
-    return _records.setdefault(id(original), WriteRecord())
+    database = (backend.location, "" if backend.is_remote else backend.database_id())
+    return _records.setdefault(id(original), {}).setdefault(database, WriteRecord())
 
 
 def check_own_id(documents: Documents[Any], column: str, key: Key, row: Row) -> None:

@@ -1,8 +1,8 @@
 """Writes some cells of a table into their documents: those of named columns, or those that were edited.
 
 With the table as it was read, the *original*, this is a compare-and-set of each cell. The original *knows* a value for
-each cell: the one that it read, or the last one that was written with it. A cell is *edited* if it differs from that
-value. The stored document plays no part in that decision.
+each cell: the one that it read, or the last one that was written with it into this database. A cell is *edited* if it
+differs from that value, or if the document has gone back to the value that was read, so that the write may be lost.
 
 **Invariant:** an edited cell replaces only the known value. Each write expects the version of the document with which
 that was checked, and is computed again if there is a newer one.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import closing
+from datetime import date
 from functools import cache, cached_property
 from typing import Any
 
@@ -22,7 +23,7 @@ from pynori.api.arrow import rows_of
 from pynori.api.backend import Command, Transaction
 from pynori.api.bulk import BulkPut, Chunk, key_in
 from pynori.api.cells import ColumnTypes, Path, Row, is_json, is_same_cell, merge_cell, values_at
-from pynori.api.column_paths import Names, cell_in, current_names, nest_cells, split_path
+from pynori.api.column_paths import Names, cell_in, current_names, nest_cells, path_in, split_column
 from pynori.api.columns import json_text
 from pynori.api.copied_cells import CopiedCells
 from pynori.api.document import ID_COLUMNS, decode
@@ -31,9 +32,10 @@ from pynori.api.mapping import shapes
 from pynori.api.models import Key
 from pynori.api.names import folded
 from pynori.api.new_rows import NewRows
+from pynori.api.precise_times import PreciseTime
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
-from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, forms_for, string_test
+from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, forms_for
 from pynori.api.row_identity import (
     WriteRecord,
     WrittenCells,
@@ -62,7 +64,7 @@ def put_table(
         )
     fields = (field for shape in documents.model.shapes for field in shape.fields)
     vectors = {field.name for field in fields if id is None and shapes.is_vector(field.kind)}
-    with closing(rows_of(table, vectors)) as stream:  # An open stream blocks DuckDB's connection.
+    with closing(rows_of(table, vectors, columns)) as stream:  # An open stream blocks DuckDB's connection.
         rows: Iterator[Row] = stream
         if columns is not None:
             rows = check_own_ids(documents, rows) if id == "id" else rows
@@ -127,12 +129,12 @@ class Original:
             )
         self._documents = documents
         self._table = table
-        rows = list(rows_of(table))
+        rows = list(rows_of(table, written=()))
         self._keys = [key_in(column, row, None) for row in rows]
         for key, row in zip(self._keys, rows, strict=True):
             check_own_id(documents, column, key, row)
         self.aliases = aliased_columns(table._rql) if isinstance(table, Results) and table._rql else set()
-        self.record = record_of(table)
+        self.record = record_of(table, documents.database.backend)
         names = list(map(_name_of, self._keys))
         self._rows = dict(zip(names, rows, strict=True))
         self._texts = dict(zip(names, table.texts(), strict=True)) if isinstance(table, Results) else {}
@@ -141,21 +143,18 @@ class Original:
         self._copied: dict[str | None, str] = {}  # for a new column, the one that it is a copy of
         self._copied_cells = CopiedCells(self._read_texts, self)
         self._is_mixed = cache(self._find_is_mixed)
-        self._is_declared_string = string_test(documents.model)
-        self._types_at = cache(lambda path: set(map(type, values_at(rows, self._place_of(path)))))
+        self._types_at = cache(lambda path: set(map(type, values_at(rows, path_in(rows, path)))))
 
     def row_of(self, key: Key) -> Row | None:
         return self._rows.get(_name_of(key))
 
-    def _place_of(self, path: Path) -> Path:
-        """Return the path in the original's rows for one in the edited table, which may have been flattened."""
-        return path if path[0] in self._columns else split_path(path)
-
     def has_cell(self, key: Key, column: str, cell: Any) -> bool:
-        """Return whether a cell is the one that was read, or the value that it stands for as JSON text."""
+        """Return whether a cell is the one that was read, or the stored string or JSON value that that one shows."""
         read = cell_in(self.row_of(key) or {}, column)
         if is_same_cell(cell, read):
             return True
+        if type(cell) is str and isinstance(read, date | PreciseTime) and _name_of(key) in self._texts:
+            return cell == cell_in(decode(self._texts[_name_of(key)]), column)
         is_decoded = is_json(read) and not is_json(cell) and self.has_json_text((column,))
         return is_decoded and is_same_cell(cell, decode(read.encode()))
 
@@ -200,9 +199,6 @@ class Original:
     def has_integers(self, path: Path) -> bool:
         return self._types_at(path) == {int}
 
-    def is_declared_string(self, path: Path) -> bool:
-        return self._is_declared_string(path)
-
     def has_json_text(self, path: Path) -> bool:
         return self._is_mixed((self._copied.get(path[0], path[0]), *path[1:]))
 
@@ -211,11 +207,11 @@ class Original:
 
     def _find_is_mixed(self, path: Path) -> bool:
         """Return whether all cells at a path are JSON, and stand for other values than those very strings."""
-        cells = values_at(self._rows.values(), self._place_of(path))
+        cells = values_at(self._rows.values(), path_in(self._rows.values(), path))
         if not cells or not all(map(is_json, cells)):
             return False
         texts = set(cells)
-        values = values_at(self._decoded_documents, path) or values_at(self._decoded_documents, split_path(path))
+        values = values_at(self._decoded_documents, path_in(self._decoded_documents, path))
         return any(not isinstance(value, str) or (value not in texts and json_text(value) in texts) for value in values)
 
     @cached_property
@@ -257,6 +253,7 @@ class WriteBack(BulkPut):
         self._new_rows = NewRows(documents.model.kind)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
         self._resolve = cache(self._find_path)
+        self._stored_values = cache(CollectionTypes(documents).query_values)
         self._note_new_column = cache(self._warn_if_undeclared)
 
     def _warn_if_undeclared(self, column: str) -> None:
@@ -269,8 +266,12 @@ class WriteBack(BulkPut):
 
     def _find_path(self, column: str) -> Names:
         """Return the place that a column stands for in all rows."""
-        names = column.split(".") if "." in column and self._is_path(column) else [column]
-        return current_names(self._documents.model.shapes, names)
+        model = self._documents.model
+        if "." not in column or not self._is_path(column):
+            return current_names(model.shapes, [column])
+        if "[]" in column or (self._original is not None and self._original.is_projection(column)):
+            return current_names(model.shapes, column.split("."))
+        return current_names(model.shapes, split_column(column, model.kind, self._stored_values))
 
     def _is_path(self, column: str) -> bool:
         """Return whether the dots in a column's name lead into a field, rather than being part of a name."""
@@ -283,7 +284,7 @@ class WriteBack(BulkPut):
             return is_selected
         if root in fields:
             return True
-        return any(isinstance(value, dict | list) for value in CollectionTypes(self._documents).query_values(root))
+        return any(isinstance(value, dict | list) for value in self._stored_values(root))
 
     def _store(self, chunk: Chunk) -> None:
         start = len(self.ids)
@@ -393,7 +394,10 @@ class WriteBack(BulkPut):
         def is_edited(name: str, cell: Any) -> bool:
             if name not in written:
                 return not original.has_cell(key, name, cell)
-            return self._overwrite or bool(target.for_version(written[name]).changes_for({name: cell}))
+            if self._overwrite or target.for_version(written[name]).changes_for({name: cell}):
+                return True
+            is_replaced = not target.agrees_with(written[name], name)
+            return is_replaced and bool(read) and original.is_as_read(key, name, target)
 
         edited = {name: cell for name, cell in cells.items() if is_edited(name, cell)}
         if not self._overwrite:
@@ -446,8 +450,8 @@ def _check_edits(original: Original, key: Key, edited: Row, written: dict[str, b
         )
         if not is_known:
             raise ConcurrencyError(
-                f"'{name}' of the document '{id}' is edited, and the stored value is not the one that was read or "
-                "written with this original. Read that field again, or leave it out with columns=. With "
+                f"'{name}' of the document '{id}' is edited, and the stored value is not the last one that was read "
+                "or written with this original. Read that field again, or leave it out with columns=. With "
                 "overwrite=True, the table's value replaces the stored one.",
                 document_id=id,
             )

@@ -4,6 +4,7 @@ import io
 import math
 from dataclasses import dataclass, make_dataclass
 from datetime import datetime
+from typing import Any
 
 import duckdb
 import pandas as pd
@@ -38,11 +39,29 @@ def store(db, documents, kind=None):
 
 
 @pytest.mark.parametrize("kind", [None, make_dataclass("Timed", [("at", datetime), ("n", int)])])
-def test_a_csv_round_trip_keeps_offsets(memory, write, kind):
+def test_a_csv_round_trip_with_an_original_keeps_offsets(memory, kind):
     rows, results, [id] = store(memory, [{"at": TIME, "n": 1}], kind)
-    write(rows, results, pd.read_csv(io.StringIO(results.to_pandas().assign(n=2).to_csv(index=False))))
-    write(rows, rows.query(), pl.read_csv(io.StringIO(pl.DataFrame(rows).write_csv())))
+    frame = results.to_pandas()
+    rows.put_many(pd.read_csv(io.StringIO(frame.assign(n=2).to_csv(index=False))), id="id", original=frame)
+    results = rows.query()
+    rows.put_many(pl.read_csv(io.StringIO(pl.DataFrame(results).write_csv())), id="id", original=results)
     assert memory.get(id) == {"at": TIME, "n": 2}
+
+
+def test_an_edit_of_a_timestamp_string_is_not_dropped(memory, write):
+    stored = ["2026-01-05 10:00", "2026-01-05T00:00:00", TIME, "2026-01-05T10:00:00Z", "n/a"]
+    edited = ["2026-01-05T10:00:00", "2026-01-05", "2019-12-31T22:30:00Z", "2026-01-05T10:00:00", "none"]
+    rows, results, ids = store(memory, [{"at": time} for time in stored])
+    write(rows, results, pd.DataFrame({"id": ids, "at": edited}))
+    assert [row["at"] for row in rows.get_many(ids)] == edited
+
+
+def test_a_string_with_another_type_or_zone_than_the_timestamp_that_was_read_is_an_edit(memory, write):
+    stored = {"a": "2026-01-05T00:00:00", "b": "2026-01-05", "c": TIME, "d": TIME}
+    edited = {"a": stored["b"], "b": stored["a"], "c": "2019-12-31T22:30:00", "d": "2019-12-31T23:30:00+01:00"}
+    rows, results, [id] = store(memory, [stored])
+    write(rows, results, results.to_pandas().assign(**edited))
+    assert memory.get(id) == edited
 
 
 def test_nanoseconds_that_duckdb_cuts_off_are_not_an_edit(memory, write):
@@ -95,6 +114,62 @@ def test_flattened_columns_do_not_become_keys_with_dots(memory, write, kind, fla
     write(rows, results, frame)
     addresses[0]["city"] = "Bonn"
     assert [memory.get(id) for id in ids] == [{"address": address} for address in addresses]
+
+
+@pytest.mark.parametrize("kind", [None, make_dataclass("Labelled", [("labels", dict[str, Any])])])
+def test_a_key_with_a_dot_is_not_split(memory, write, kind):
+    labels = [{"a.com": "x", "b.org": {"n": 1}}, {"env": "p"}, {"a": {"com": "y"}}]
+    rows, results, ids = store(memory, [{"labels": value} for value in labels], kind)
+    frame = pd.json_normalize([{"id": id, **memory.get(id)} for id in ids])
+    frame.loc[1, "labels.a.com"] = labels[1]["a.com"] = "z"
+    write(rows, results, frame)
+    assert [memory.get(id)["labels"] for id in ids] == labels
+
+
+def test_a_key_with_a_dot_in_a_new_row_is_kept_or_announced(memory):
+    site = {"owners": {"a.com": {"city": "Ulm", "zip": 1}}, "counts": {"a": {"b": 1}}}
+    sites = make_dataclass("Site", [("owners", dict[str, Address]), ("counts", dict[str, dict[str, int]])])
+    [id] = memory.collection(sites).put_many(pd.json_normalize([site]))
+    assert memory.get(id) == site
+    frame = pd.json_normalize([{"hits": {"a.com": 1}}])
+    [id] = memory.collection(make_dataclass("Hit", [("hits", dict[str, int])])).put_many(frame)
+    assert memory.get(id) == {"hits": {"a.com": 1}}
+    with pytest.warns(UserWarning, match="'a.com' may be one key"):
+        memory.collection(make_dataclass("Loose", [("hits", dict[str, Any])])).put_many(frame)
+
+
+def test_nesting_does_not_depend_on_the_order_of_rows_in_silence(memory, monkeypatch):
+    rows, _, [id] = store(memory, [{"a": {"c": "x"}}])
+    monkeypatch.setattr(pynori.limits, "PUT_MANY_DOCUMENTS", 1)
+    with pytest.warns(UserWarning, match="earlier rows"):
+        rows.put_many(pd.DataFrame({"id": ["rows/new", id], "a.c": "y"}), id="id", overwrite=True)
+    assert memory.get(id) == {"a": {"c": "y"}}
+
+
+def test_a_write_into_one_database_does_not_count_for_another(memory):
+    rows, results, [id] = store(memory, [{"n": 1}])
+    frame = results.to_pandas().assign(n=2)
+    with pynori.open("mem://") as other:
+        other.collection("Rows").put({"n": 1}, id=id)
+        for collection in (rows, other.collection("Rows")):
+            collection.put_many(frame, id="id", original=results)
+            assert collection[id] == {"n": 2}
+
+
+def test_a_repeated_write_does_not_succeed_after_it_was_undone(memory):
+    rows, results, [id] = store(memory, [{"n": 1}])
+    frame = results.to_pandas().assign(n=2)
+    rows.put_many(frame, id="id", original=results)
+    rows.update(id, n=1)
+    with pytest.raises(errors.ConcurrencyError, match="'n'"):
+        rows.put_many(frame, id="id", original=results)
+
+
+@pytest.mark.parametrize("make", [pd.DataFrame, pl.DataFrame])
+def test_an_infinite_cell_that_is_not_written_gives_no_warning(memory, make):
+    rows, _, ids = store(memory, [{"n": 1}])
+    rows.put_many(make({"id": ids, "n": [2], "ratio": [math.inf]}), id="id", columns=["n"])
+    assert rows.get_many(ids) == [{"n": 2}]
 
 
 def test_untouched_flattened_columns_do_not_conflict(memory):
