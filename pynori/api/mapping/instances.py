@@ -154,10 +154,9 @@ def find_lost_subclass(instance: object) -> type | None:
     The instance must have been written as JSON, so that it has no cycle.
     """
     kind: type = type(instance)
-    fields = _fields_with_classes(kind)
-    if not fields or registered(kind):
+    if not any(map(type.__subclasses__, _classes_within(kind))) or registered(kind):
         return None
-    for attribute, declared in fields:
+    for attribute, declared in _fields_with_classes(kind):
         if (lost := _find_lost_in(getattr(instance, attribute, None), declared)) is not None:
             return None if is_marked(kind) else lost
     return None
@@ -180,6 +179,19 @@ def _find_lost_in(value: Any, declared: frozenset[type]) -> type | None:
     if _generic_origin(kind) in declared or declared.isdisjoint(kind.__mro__) or has_struct_tag(kind):
         return find_lost_subclass(value)
     return None if is_marked(kind) else kind
+
+
+@lru_cache(CLASSES_CACHED)
+def _classes_within(kind: type) -> tuple[type, ...]:
+    """Return the classes that the fields of a class name, at any depth. Their subclasses may be defined later."""
+    classes: list[type] = []
+    owners = [kind]
+    for owner in owners:
+        for _, declared in _fields_with_classes(owner):
+            new_classes = declared.difference(classes)
+            classes += new_classes
+            owners += new_classes
+    return tuple(classes)
 
 
 @lru_cache(CLASSES_CACHED)
