@@ -615,7 +615,8 @@ class Collection(Generic[T]):
         is_named = bool(name)
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
-        return migrate_collection(self.documents, Migration(name, self.name, function), is_named)
+        with self._database.postpone_reviews():
+            return migrate_collection(self.documents, Migration(name, self.name, function), is_named)
 
     @ordered("_database")
     def drop(self) -> int:

@@ -10,8 +10,8 @@ import atexit
 import os
 import warnings
 import weakref
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Protocol
@@ -451,6 +451,19 @@ class Connected(Locked):
         if (key := (folded(collection), review)) not in self._reviews:
             with self._lock:
                 self._reviews.setdefault(key, False)
+                self._update_has_declared()
+
+    @contextmanager
+    def postpone_reviews(self) -> Iterator[None]:
+        """Leave the pending reviews to the first write after a migration, which may declare what they would miss."""
+        with self._lock:
+            pending = [key for key, has_run in self._reviews.items() if not has_run]
+            self._reviews.update(dict.fromkeys(pending, True))
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._reviews.update(dict.fromkeys(pending, False))
                 self._update_has_declared()
 
     def _update_has_declared(self) -> None:

@@ -87,6 +87,15 @@ def test_a_nested_combination_warns_until_a_migration_renames_it(memory):
     memory.collection(newer).put(newer(Item("gin")))
 
 
+def test_a_rename_of_a_unique_field_gives_no_warning_and_one_new_rule(db):
+    db.collection("Items", unique=[("price", "sku")]).put({"sku": "tea", "price": 1})
+    items = db.collection(Item)
+    db.migrate([Migration("code", items, Rename("sku", "code"))])
+    items.put(Item("rum"))
+    db.collection(Item, unique=[("price", "code")])
+    assert sorted(rule.fields for rule in db.backend.unique_rules()) == [("code", "price"), ("price", "sku")]
+
+
 def test_a_model_that_was_opened_too_early_gets_its_former_names(memory, monkeypatch):
     class Early(pydantic.BaseModel):
         part: "Annotated[Late | None, Formerly('piece')]" = None  # noqa: F821

@@ -145,7 +145,7 @@ def test_a_unique_rule_does_not_lapse_in_silence(db):
         assert [warning.filename for warning in caught] == [__file__]
 
 
-@pytest.mark.parametrize("function", [to_login, lambda user: user.update(email=None)])
+@pytest.mark.parametrize("function", [to_login, lambda user: user.update(email=None, is_closed=True)])
 def test_a_unique_value_may_be_cleared_or_move_to_a_unique_field(memory, function):
     memory.collection("Users", unique=["email"]).put({"email": "A"})
     migrations = [Migration("change", memory.collection("Users", unique=["email", "login"]), function)]

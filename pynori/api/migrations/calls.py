@@ -41,7 +41,8 @@ def migrate_all(
     validate_order(database.backend, order)
     if all(record == Record() for record in records.values()):
         warn_of_unrelated_list(database.backend, order)
-    reports = (_rehearse if dry_run else _run)(database, records, option)
+    with database.postpone_reviews():
+        reports = (_rehearse if dry_run else _run)(database, records, option)
     changes = {(migration.collection, migration.name): migration.change for migration in order}
     for report in reports:
         if not report.total_count:

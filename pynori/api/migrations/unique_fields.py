@@ -27,8 +27,8 @@ def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[Uniqu
     length = len(rename.old)
     for rule in rules:
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
-        paths = tuple(moved.values())
-        if all(other.paths != paths for other in rules):
+        paths = tuple(sorted(moved.values()))  # as `unique=` declares them
+        if all(set(other.paths) != set(paths) for other in rules):
             yield replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
 
 
@@ -65,7 +65,10 @@ class LapseCheck:
         """Return the fields that a document has gained while it has lost its value, unless one of them is unique."""
         if quick_value_of(rule, members_of(after)) is not None or quick_value_of(rule, members_of(before)) is None:
             return set()
-        new_paths = set(_filled_paths(decode(after), ())) - set(_filled_paths(decode(before), ()))
+        document = decode(after)
+        if any(_is_null(document, path) for path in rule.paths):  # The value was cleared, and the field remains.
+            return set()
+        new_paths = set(_filled_paths(document, ())) - set(_filled_paths(decode(before), ()))
         siblings = (other for other in self._rules if folded(other.collection) == folded(rule.collection))
         return set() if any(new_paths.intersection(other.paths) for other in siblings) else new_paths
 
@@ -77,6 +80,13 @@ class LapseCheck:
             f"name to unique= of '{rule.collection}' first."
         )
         warn_caller(message, UserWarning)
+
+
+def _is_null(value: object, path: Path) -> bool:
+    """Return whether a field is present and null."""
+    if not path:
+        return value is None
+    return isinstance(value, dict) and path[0] in value and _is_null(value[path[0]], path[1:])
 
 
 def _filled_paths(value: object, path: Path) -> Iterator[Path]:
