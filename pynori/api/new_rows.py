@@ -23,6 +23,7 @@ from pynori.api.column_notes import labelled_paths
 from pynori.api.column_paths import Names, is_nested_field, nest_cells, split_column
 from pynori.api.mapping import shapes
 from pynori.api.mapping.marks import CLASS, sole_shape_marked
+from pynori.api.unknown_columns import UnknownColumns
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded
 
@@ -33,7 +34,8 @@ class NewRows:
     A null in a mapping is kept, unless its type certainly cannot hold None.
     """
 
-    def __init__(self, kind: Any, table: Any = None) -> None:
+    def __init__(self, kind: Any, table: Any = None, id_column: str | None = None) -> None:
+        self.unknown_columns = UnknownColumns(kind, id_column)
         self._kind = kind
         self._json_paths = labelled_paths(table, allows_edits=False)
         self._doubtful_paths = labelled_paths(table, allows_edits=True) - self._json_paths
@@ -50,7 +52,8 @@ class NewRows:
     def restore_all(self, rows: Iterator[Row]) -> Iterator[Row]:
         """Yield the values that the rows stand for. The first row tells whether the table has flattened columns."""
         for first in rows:
-            is_needed = self._is_changed_by_table or any(len(self.path_of(column)) > 1 for column in first)
+            is_flattened = any(len(self.path_of(column)) > 1 for column in first)
+            is_needed = self._is_changed_by_table or is_flattened or self.unknown_columns.among(first)
             all_rows = chain([first], rows)
             yield from map(self.restore, all_rows) if is_needed else all_rows
 
@@ -74,6 +77,7 @@ class NewRows:
 
     def restore(self, row: Row) -> Row:
         """Return the value that a row stands for."""
+        self.unknown_columns.note_new_row(row)
         paths = (self.path_of(name) for name in row if "." in name)
         flattened = {".".join(path): path for path in paths if len(path) > 1 and row.get(path[0]) is None}
         value = nest_cells(row, lambda name: flattened.get(name, (name,))) if flattened else row

@@ -132,6 +132,10 @@ class RowTarget:
             else row
         )
 
+    def added_columns(self, columns: Iterable[str]) -> list[str]:
+        """Return those of some columns for which the document has no top-level property."""
+        return [name for name in columns if name not in self.members and name.partition(".")[0] not in self.members]
+
     def changes_for(self, row: Row) -> Row:
         """Return the values to store for those cells that do not show this document. Raises InvalidArgument."""
         changes = {}
@@ -329,7 +333,7 @@ class RoundTrip:
     """Replaces documents with the rows of one table. `column` is the column that has the ids."""
 
     def __init__(self, documents: Documents[Any], column: str, table: Any, overwrite: bool) -> None:
-        self.new_rows = NewRows(documents.model.kind, table)
+        self.new_rows = NewRows(documents.model.kind, table, column)
         self._documents = documents
         self._column = column
         self._types = CollectionTypes(documents, table)
@@ -367,6 +371,7 @@ class RoundTrip:
         """
         target = RowTarget(self._documents.model, stored, self._types, self._resolve, self._forms)
         changes = target.changes_for(target.without_flattened_nulls(row))
+        self.new_rows.unknown_columns.note_added(target.added_columns(changes))
         members = target.members_for(row)
         if names := changes.keys() or target.members.keys() - members.keys():
             self._warn(f"overwrites '{min(names)}' of the document '{stored.id}'")

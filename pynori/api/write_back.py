@@ -250,19 +250,10 @@ class WriteBack(BulkPut):
         self._overwrite = overwrite
         self._types = types
         self._forms = forms_for(documents.model)
-        self._new_rows = NewRows(documents.model.kind)
+        self._new_rows = NewRows(documents.model.kind, id_column=column)
         self._rows_max = limits.PUT_MANY_DOCUMENTS  # of the next transaction
         self._resolve = cache(self._find_path)
         self._stored_values = cache(CollectionTypes(documents).query_values)
-        self._note_new_column = cache(self._warn_if_undeclared)
-
-    def _warn_if_undeclared(self, column: str) -> None:
-        """Warn of a column that the class will not read, since it may be misspelled."""
-        family = [shape for base in self._documents.model.shapes for shape in base.family()]
-        name = self._resolve(column)[0]
-        takes_extras = any(getattr(shape.of, "model_config", {}).get("extra") == "allow" for shape in family)
-        if family and not takes_extras and "@" not in name and not any(name in shape.by_name for shape in family):
-            warn_caller(f"the new column '{column}' is not a field of {family[0].of.__name__}, but is stored anyway")
 
     def _find_path(self, column: str) -> Names:
         """Return the place that a column stands for in all rows."""
@@ -421,9 +412,8 @@ class WriteBack(BulkPut):
         """Return the new JSON of a document, or None if the cells do not change it."""
         original = self._original
         changes = target.changes_for(cells)
-        if original is not None:
-            for name in changes.keys() - (original.row_of(key) or {}).keys():
-                self._note_new_column(name)
+        read = {} if original is None else original.row_of(key) or {}
+        self._new_rows.unknown_columns.note_added(target.added_columns(changes.keys() - read.keys()))
         for name in changes:
             target.warn_of_omissions(name, cells[name])
         body = target.body_with(target.members, changes) if changes else None

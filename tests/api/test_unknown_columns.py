@@ -1,0 +1,63 @@
+"""A column of a table that no field of the class reads."""
+
+import warnings
+from dataclasses import dataclass
+
+import pandas as pd
+import pytest
+from pydantic import AliasPath, BaseModel, Field, model_validator
+
+
+@dataclass
+class Product:
+    price: float = 0
+
+
+class Plain(BaseModel):
+    price: float = 0
+
+
+class Converted(BaseModel):
+    price: float = 0
+
+    @model_validator(mode="before")
+    @classmethod
+    def read_cents(cls, row):
+        return {"price": row["cents"] / 100} if "cents" in row else row
+
+
+class Nested(BaseModel):
+    price: float = Field(0, validation_alias=AliasPath("prices", 0))
+    model_config = {"populate_by_name": True}
+
+
+@pytest.mark.parametrize("options", [{}, {"id": "Sku"}, {"id": "Sku", "columns": ["Price"], "overwrite": True}])
+@pytest.mark.parametrize("kind", [Product, Plain])
+def test_a_misspelled_column_is_not_dropped_in_silence(memory, kind, options):
+    frame = pd.DataFrame({"Sku": ["tea", "rice"], "Price": [4.5, 2.0]})
+    with pytest.warns(RuntimeWarning, match="is not a field of .*, so new documents") as warned:
+        memory.collection(kind).put_many(frame, **options)
+    columns = [str(warning.message).split("'")[1] for warning in warned]
+    assert columns == (["Price"] if options else ["Sku", "Price"])
+
+
+@pytest.mark.parametrize("options", [{"overwrite": True}, {"columns": ["Price"]}])
+def test_a_misspelled_column_is_not_added_in_silence(memory, options):
+    products = memory.collection(Product)
+    products.put(Product(1), id="tea")
+    with pytest.warns(RuntimeWarning, match="'Price' is not a field of Product, but is stored"):
+        products.put_many(pd.DataFrame({"sku": ["tea"], "Price": [4.5]}), id="sku", **options)
+
+
+def test_columns_that_lose_nothing_give_no_warning(memory):
+    products = memory.collection(Product)
+    memory.put("products/tea", {"price": 1, "legacy": 1})
+    with warnings.catch_warnings(action="error"):
+        products.put_many(products.where().all().to_pandas().assign(legacy=2), id="id", overwrite=True)
+        products.put_many(pd.DataFrame({"price": [2.0], "empty": [None]}))
+        converted = memory.collection(Converted)
+        (converted_id,) = converted.put_many(pd.DataFrame({"cents": [250]}))
+        nested = memory.collection(Nested)
+        (nested_id,) = nested.put_many(pd.DataFrame({"prices": [[2.5]]}))
+    assert converted[converted_id].price == nested[nested_id].price == 2.5
+    assert memory.get("products/tea")["legacy"] == 2
