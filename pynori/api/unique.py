@@ -113,9 +113,10 @@ def declare(backend: Backend, rule: UniqueRule) -> str | None:
         rule = msgspec.structs.replace(stored, time_paths=stored.time_paths | rule.time_paths)
     rivals = [index for index in backend.indexes() if index["Name"].lower() == rule.name.lower()]
     if rivals and stored_form(rule, rules_of(rivals)) is None:
-        raise InvalidArgument(
-            f"a unique field needs the index name '{rule.name}', which another index has. Rename that."
-        )
+        advice = "Rename that."
+        if rules_of(rivals):
+            advice = f"If '{rivals[0]['Name']}' is for the field's former name, delete it, and declare the new name."
+        raise InvalidArgument(f"a unique field needs the index name '{rule.name}', which another index has. {advice}")
     try:
         backend.put_indexes([rule.definition()])
     except (Forbidden, OperationFailed) as error:

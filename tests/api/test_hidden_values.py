@@ -180,3 +180,20 @@ def test_a_dict_stores_the_defaults_that_an_instance_would(db):
 def test_a_default_that_cannot_be_stored_is_left_out(memory, kind, default):
     rows = memory.collection(make_dataclass("Row", [("number", int), ("other", kind, default)]))
     assert memory.get(rows.put({"number": 1})) == {"number": 1}
+
+
+def test_a_misplaced_formerly_is_refused_instead_of_hiding_the_old_value(memory):
+    @dataclass
+    class AsDefault:
+        hits: int = Formerly("visits")
+
+    class AsModelDefault(pydantic.BaseModel):
+        hits: int = Formerly("visits")
+
+    @dataclass
+    class WithoutName:
+        hits: Annotated[int, Formerly] = 0
+
+    for kind in (AsDefault, AsModelDefault, WithoutName):
+        with pytest.raises(TypeError, match=r"Annotated\[int, Formerly\(.visits.\)\]"):
+            memory.collection(kind)

@@ -93,11 +93,19 @@ def has_declared_mark(kind: type) -> bool:
     return _MARKS in vars(kind)
 
 
+def refuse_as_default(default: object) -> None:
+    """Raise TypeError if `Formerly` stands in the place of a field's default, where it would have no effect."""
+    if isinstance(default, Formerly):
+        raise TypeError(f"{default!r} must be in the field's annotation, as in Annotated[int, {default!r}]")
+
+
 def split_notes(notes: Iterable[Any]) -> tuple[list[Any], tuple[str, ...]]:
     """Divide the extra arguments of `Annotated` into all others and the former names."""
     others = []
     names: tuple[str, ...] = ()
     for note in notes:
+        if note is Formerly:
+            raise TypeError('Formerly needs the former name, as in Annotated[int, Formerly("visits")]')
         if isinstance(note, Formerly):
             names += note._names
         else:

@@ -25,7 +25,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 import msgspec
 
 from pynori.api.mapping.forward_references import complete_inner_models, is_complete, try_to_complete
-from pynori.api.mapping.history import split_annotation, split_notes
+from pynori.api.mapping.history import refuse_as_default, split_annotation, split_notes
 from pynori.api.mapping.inspection import annotations_of
 from pynori.api.mapping.naming_rules import with_derived_names
 from pynori.api.mapping.type_variables import bind, bind_field, bind_subclass, expand, is_alias
@@ -261,6 +261,7 @@ def _choices_of(model: Any, attribute: str) -> list[Any]:
 
 def _default(value: Any, factory: Any) -> Callable[[], Any] | None:
     """Return a function that makes a field's default, or None if `value` is a library's marker for "no default"."""
+    refuse_as_default(value)
     if callable(factory):
         return typing.cast("Callable[[], Any]", factory)
     is_missing = value is dataclasses.MISSING or value is msgspec.NODEFAULT or type(value).__name__ == "_Nothing"
@@ -280,6 +281,7 @@ def _of_pydantic(model: Any) -> Shape:
     }
     fields = []
     for attribute, info in model.model_fields.items():
+        refuse_as_default(info.default)
         name = info.serialization_alias or attribute
         kind, inner_names = split_annotation(bind(info.annotation, {}, is_pydantic=True))
         notes, former_names = split_notes(info.metadata)

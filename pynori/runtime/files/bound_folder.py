@@ -17,6 +17,7 @@ import errno
 import os
 import re
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -92,7 +93,9 @@ class BoundFolder:
                 _spellings.pop(self._path, None)
                 os.close(descriptor)
 
-    __del__ = close
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():  # Otherwise the tables of this module may be gone, and the descriptor soon is.
+            self.close()
 
     def _is_at(self, place: Path | int) -> bool:
         try:
