@@ -195,5 +195,5 @@ def test_a_misplaced_formerly_is_refused_instead_of_hiding_the_old_value(memory)
         hits: Annotated[int, Formerly] = 0
 
     for kind in (AsDefault, AsModelDefault, WithoutName):
-        with pytest.raises(TypeError, match=r"Annotated\[int, Formerly\(.visits.\)\]"):
+        with pytest.raises(InvalidArgument, match=r"Annotated\[int, Formerly\(.visits.\)\]"):
             memory.collection(kind)
