@@ -37,7 +37,6 @@ from pynori.errors import (
     OperationFailed,
     PynoriError,
 )
-from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
@@ -483,7 +482,7 @@ class Connected(Locked):
             if rule in self._failed_rules and not is_needed:
                 continue
             try:
-                self._store_rule(rule)
+                self.backend.declare_rule(rule)
             except PynoriError:
                 with self._lock:
                     self._failed_rules |= {rule}
@@ -496,20 +495,6 @@ class Connected(Locked):
         self._run_reviews()
         with self._lock:
             self._update_has_declared()
-
-    def _store_rule(self, rule: UniqueRule) -> None:
-        """Store a rule. It replaces that of a former name which differs only in case, as index names ignore case."""
-        try:
-            self.backend.declare_rule(rule)
-        except InvalidArgument:
-            check = self._checks.get(rule)
-            rivals = (stored for stored in self.backend.unique_rules() if stored.name.lower() == rule.name.lower())
-            former = next((stored for stored in rivals if stored.paths != rule.paths), None)
-            if check is None or former is None or not check.covers(former):
-                raise
-            self.backend.delete_index(former.name)
-            self.backend.declare_rule(rule)
-            warn_caller(f"the rule '{rule.name}' has replaced '{former.name}'. Stop programs that use the former name.")
 
     def _run_reviews(self) -> None:
         """Run the pending reviews. They only warn, so no write fails because the rules cannot be read."""

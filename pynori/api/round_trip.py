@@ -110,7 +110,11 @@ class RowTarget:
         if column.count(".") < 2:
             return path
         inner = find_names(self._shown.get(path[0]), ".".join(path[1:]))
-        return path if inner is None else (path[0], *inner)
+        if inner is not None:
+            return path[0], *inner
+        head = path[1].partition(".")[0]
+        own_value = None if head == path[1] else text_at(self._shown.get(path[0]), [head])
+        return (path[0], *".".join(path[1:]).split(".")) if own_value is not None and is_object(own_value) else path
 
     def for_version(self, text: bytes) -> RowTarget:
         """Return another version of the document, given as JSON, as a row of the same table."""

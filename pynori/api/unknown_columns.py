@@ -8,6 +8,7 @@ from typing import Any
 from pynori.api.cells import Row
 from pynori.api.column_kinds import classes_of
 from pynori.api.document import ID_COLUMNS
+from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import Shape
 from pynori.runtime.reporting.callers import warn_caller
 
@@ -22,6 +23,10 @@ class UnknownColumns:
         # A column also joins these names when its warning has been given.
         self._quiet_names = {name for field in fields for name in (field.name, field.attribute, *field.other_names)}
         self._quiet_names.update(ID_COLUMNS, [id_column or ""])
+        for shape in self._family:
+            self._quiet_names.update(getattr(shape.of, "model_computed_fields", ()))
+            if tag := tag_of(shape):
+                self._quiet_names.add(tag[0])
 
     def among(self, columns: Iterable[str]) -> list[str]:
         """Return those of some columns that still need their warning."""
@@ -47,9 +52,9 @@ class UnknownColumns:
 
 
 def _takes_any_name(shape: Shape) -> bool:
-    """Return whether a pydantic model keeps or refuses other names, or has code or paths that may read them."""
+    """Return whether a class keeps or refuses other names, or has code or paths that may read them."""
     if shape.library != "pydantic":
-        return False
+        return shape.library == "typed dict"
     validators = shape.of.__pydantic_decorators__.model_validators.values()
     return (
         getattr(shape.of, "model_config", {}).get("extra") in ("allow", "forbid")

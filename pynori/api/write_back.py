@@ -154,7 +154,7 @@ class Original:
         if is_same_cell(cell, read):
             return True
         if type(cell) is str and isinstance(read, date | PreciseTime) and _name_of(key) in self._texts:
-            return cell == cell_in(decode(self._texts[_name_of(key)]), column)
+            return bool(cell == cell_in(decode(self._texts[_name_of(key)]), column))
         is_decoded = is_json(read) and not is_json(cell) and self.has_json_text((column,))
         return is_decoded and is_same_cell(cell, decode(read.encode()))
 

@@ -9,7 +9,7 @@ import pytest
 
 import pynori
 from pynori import Formerly, Migration, Rename
-from pynori.errors import DuplicateValue
+from pynori.errors import DuplicateValue, InvalidArgument
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 T = TypeVar("T")
@@ -62,13 +62,18 @@ def test_a_rule_that_is_declared_after_the_first_write_warns_too(db):
         db.collection("Items", unique=["sku"]).put({"sku": "rum"})
 
 
-def test_a_rule_follows_a_change_of_case_when_the_new_name_is_declared(db):
+def test_a_change_of_case_never_deletes_the_old_rule(db):
     db.collection("Items", unique=["Code"]).put({"Code": "tea"})
     item = make_dataclass("Item", [("code", Annotated[str, Formerly("Code")])])
     with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
         db.collection(item).put(item("rum"))
-    with pytest.warns(RuntimeWarning, match="has replaced 'Unique/Items/Code'"):
+    with pytest.raises(InvalidArgument, match="changes only case"):
+        db.migrate([Migration("case", "Items", Rename("Code", "code"))], dry_run=True)
+    with pytest.raises(InvalidArgument, match="former name, delete it"):
         db.collection(item, unique=["code"]).put(item("gin"))
+    assert [rule.fields for rule in db.backend.unique_rules()] == [("Code",)]
+    db.delete_index("Unique/Items/Code")
+    db.collection(item, unique=["code"]).put(item("gin"))
     for code in ("tea", "rum", "gin"):
         with pytest.raises(DuplicateValue):
             db.collection(item, unique=["code"]).put(item(code))

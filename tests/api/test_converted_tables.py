@@ -230,3 +230,9 @@ def test_a_large_integer_is_not_rounded_in_silence(memory):
     rows.put_many(frame, id="id", original=results)
     with pytest.warns(UserWarning, match="may be rounded"):
         rows.put_many(frame.assign(n=frame.n + 2), id="id", original=results)
+
+
+def test_a_dotted_key_of_one_document_does_not_misplace_the_cell_of_another(memory):
+    rows, _, ids = store(memory, [{"l": {"a.b": 1}}, {"l": {"a": {"c": 2}}}])
+    rows.put_many(pd.DataFrame({"id": ids, "l.a.b": [7, 7]}), id="id", columns=["l.a.b"])
+    assert [rows[id]["l"] for id in ids] == [{"a.b": 7}, {"a": {"c": 2, "b": 7}}]

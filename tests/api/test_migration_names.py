@@ -51,12 +51,20 @@ def test_a_migration_that_moves_into_a_list_under_a_new_name_does_not_run_twice(
     assert numbers_in(memory, "Rows") == [4]
 
 
-def test_a_lambda_that_only_resembles_a_recorded_one_is_not_refused(memory):
+class Rate:
+    factor = 2
+
+
+def multiply(row):
+    row["n"] *= Rate.factor
+
+
+def test_a_function_that_cannot_be_compared_exactly_does_not_run_twice(memory):
     rows = fill(memory, 3)
-    rows.migrate(lambda row: row.update(n=row["n"] * 2), name="double")
-    with pytest.warns(UserWarning, match="'add' resembles 'double'"):
-        memory.migrate([Migration("add", rows, lambda row: row.update(n=row["n"] + 2))])
-    assert numbers_in(memory, "Rows") == [8]
+    rows.migrate(multiply)
+    with pytest.raises(InvalidArgument, match="restore the name 'multiply'"):
+        memory.migrate([Migration("0001 multiply", rows, multiply)])
+    assert numbers_in(memory, "Rows") == [6]
 
 
 def test_the_last_migration_does_not_run_twice_when_it_is_renamed_and_the_older_ones_are_dropped(memory):

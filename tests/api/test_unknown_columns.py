@@ -2,7 +2,9 @@
 
 import warnings
 from dataclasses import dataclass
+from typing import TypedDict
 
+import msgspec
 import pandas as pd
 import pytest
 from pydantic import AliasPath, BaseModel, Field, model_validator
@@ -61,3 +63,22 @@ def test_columns_that_lose_nothing_give_no_warning(memory):
         (nested_id,) = nested.put_many(pd.DataFrame({"prices": [[2.5]]}))
     assert converted[converted_id].price == nested[nested_id].price == 2.5
     assert memory.get("products/tea")["legacy"] == 2
+
+
+class Cat(msgspec.Struct, tag=True):
+    name: str
+
+
+class Dog(msgspec.Struct, tag=True):
+    name: str
+
+
+class Note(TypedDict):
+    name: str
+
+
+@pytest.mark.parametrize("kind", [Cat | Dog, Note])
+def test_a_stored_column_that_is_not_a_field_gives_no_warning(memory, kind):
+    with warnings.catch_warnings(action="error"):
+        (id,) = memory.collection(kind, "Pets").put_many(pd.DataFrame({"name": ["Rex"], "type": ["Dog"]}))
+    assert memory.get(id)["type"] == "Dog"

@@ -15,7 +15,6 @@ from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.errors import InvalidArgument, OperationFailed
-from pynori.runtime.reporting.callers import warn_caller
 
 MIGRATIONS: Final = "@migrations"
 SEQUENCE_ID: Final = "@migration-sequence"
@@ -133,7 +132,7 @@ def validate_order(backend: Backend, migrations: Sequence[Migration]) -> None:
 
 
 def _check_repetition(pending: Migration, latest: Record, unlisted: list[tuple[MigrationState, Record]]) -> None:
-    """Refuse a new migration with the function of a recorded one that the list lacks. Warn if it only resembles that.
+    """Refuse a new migration with the function of a recorded one that the list lacks, or one that may have it.
 
     Those before `latest`, the last recorded one that precedes it in the list, have been dropped for their age.
     """
@@ -141,15 +140,12 @@ def _check_repetition(pending: Migration, latest: Record, unlisted: list[tuple[M
         if 0 < record.position < latest.position or not is_renamed(pending, state, record):
             continue
         exact = exact_fingerprint_of(pending.change)
-        advice = f"If you have renamed it, restore the name '{state.name}'."
-        if isinstance(pending.change, Rename) or (exact is not None and exact == record.exact_fingerprint):
+        if exact is None or record.exact_fingerprint in (None, exact):
             raise InvalidArgument(
-                f"the database has run the migration '{state.name}', which the list lacks, with the function of "
-                f"'{pending.name}'. {advice} To apply the function a second time, list both."
+                f"the database has run the migration '{state.name}', which the list lacks, and whose function seems "
+                f"to be that of '{pending.name}'. If you have renamed it, restore the name '{state.name}'. To run "
+                "the new one too, list both."
             )
-        if exact is None or record.exact_fingerprint is None:
-            message = f"the migration '{pending.name}' resembles '{state.name}', which has run, and runs as a new one."
-            warn_caller(f"{message} {advice}", UserWarning)
 
 
 def _refuse_skipping(

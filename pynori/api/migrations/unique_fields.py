@@ -18,7 +18,7 @@ from pynori.api.migrations.workspace import Workspace
 from pynori.api.names import folded
 from pynori.api.unique_values import quick_value_of
 from pynori.documents.unique_rules import Path, UniqueRule
-from pynori.errors import PynoriError
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -29,7 +29,13 @@ def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[Uniqu
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
         paths = tuple(sorted(moved.values()))  # as `unique=` declares them
         if all(set(other.paths) != set(paths) for other in rules):
-            yield replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
+            renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
+            if renamed.name.lower() == rule.name.lower():
+                raise InvalidArgument(
+                    f"the rule '{rule.name}' cannot follow a rename that changes only case, since index names ignore "
+                    "that. Delete the index before the migration, and pass the new name to unique=."
+                )
+            yield renamed
 
 
 def known_rules(database: Connected) -> list[UniqueRule]:
