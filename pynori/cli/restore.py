@@ -94,8 +94,9 @@ def _report_single_copy(url: str, name: str) -> None:
         member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
         if member_count > 1 and len(client.get_json(with_query("/topology", name=name))["Nodes"]) == 1:
             copy_count = min(member_count, NEW_DATABASE_COPIES)
-            command = format_command("database set-replication-factor", name, copy_count, url=url)
-            say(f"The database has one copy. To add more, run: {command}")
+            say("The database has one copy. To add more, run these two commands:")
+            say(format_command("database set-replication-factor", name, copy_count, url=url))
+            say(format_command("cluster spread", url=url))
 
 
 def _report_tasks(tasks: list[dict[str, Any]]) -> None:

@@ -29,7 +29,7 @@ def run(*words: object, code: int = 0) -> Result:
 
 
 def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  # noqa: F811
-    """The five commands of docs/restore.md bring the collection back, and keep what was written since."""
+    """The commands of docs/restore.md bring the collection back, and keep what was written since."""
     with serve("--data-dir", str(tmp_path / "data")) as server, pynori.open(f"{server.url}/Shop") as shop:
         back_up = ("backup", f"{server.url}/Shop", tmp_path / "b", "--incremental")
         for number in (1, 2):
@@ -42,8 +42,8 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
             shop.delete(f"orders/{number}")
         shop.put("users/1", {"Age": 3} | USERS)
         run(*back_up)
-        (_, commands, _), (_, replacing, _) = EXAMPLE.findall(page("restore"))
-        assert len(commands.splitlines()) == 5
+        (_, restoring, _), (_, copying, _), (_, replacing, _) = EXAMPLE.findall(page("restore"))
+        commands = f"{restoring}{copying}pynori database delete ShopBefore\n"
         commands = commands.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
         perform(commands.replace(DEFAULT_URL, server.url), server.url, tmp_path)
         assert [shop.get("orders/1")["Total"], shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [1, 2, 3]
@@ -54,6 +54,9 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
         replacing = replacing.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
         perform(replacing.replace(DEFAULT_URL, server.url), server.url, tmp_path)
         assert [shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [2, 2]
+        run("restore", tmp_path / "b", tmp_path / "newest")
+        with pynori.open(tmp_path / "newest") as newest:
+            assert newest.get("users/1")["Age"] == 2
 
 
 def test_the_script_that_recovers_missing_documents_keeps_digits_and_metadata(tmp_path: Path) -> None:
