@@ -48,6 +48,7 @@ from pynori.errors import (
     OperationCanceled,
     with_our_errors,
 )
+from pynori.runtime.time.builtin import import_unfrozen
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 if TYPE_CHECKING:
@@ -451,6 +452,7 @@ class Collection(Generic[T]):
         if isinstance(values, str | bytes | Mapping):
             raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
         if is_table(values):
+            import_unfrozen("pyarrow", "pandas")
             from pynori.api.write_back import put_table
 
             return put_table(self.documents, values, id, columns, original, overwrite)

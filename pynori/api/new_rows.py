@@ -53,7 +53,7 @@ class NewRows:
         """Yield the values that the rows stand for. The first row tells whether the table has flattened columns."""
         for first in rows:
             is_flattened = any(len(self.path_of(column)) > 1 for column in first)
-            is_needed = self._is_changed_by_table or is_flattened or self.unknown_columns.among(first)
+            is_needed = self._is_changed_by_table or is_flattened or self.unknown_columns.needs_all_rows(first)
             all_rows = chain([first], rows)
             yield from map(self.restore, all_rows) if is_needed else all_rows
 
@@ -77,7 +77,6 @@ class NewRows:
 
     def restore(self, row: Row) -> Row:
         """Return the value that a row stands for."""
-        self.unknown_columns.note_new_row(row)
         paths = (self.path_of(name) for name in row if "." in name)
         flattened = {".".join(path): path for path in paths if len(path) > 1 and row.get(path[0]) is None}
         value = nest_cells(row, lambda name: flattened.get(name, (name,))) if flattened else row
@@ -92,6 +91,7 @@ class NewRows:
                     "had JSON text, but was edited, filtered or sorted, so new documents get its cells as strings. "
                     "To store the values, decode them with json.loads().",
                 )
+        self.unknown_columns.note_new_row(value)
         return value
 
     def _warn(self, column: str, problem: str) -> None:

@@ -24,6 +24,7 @@ from pynori.api.records import ReceivedDocument, Response, Stored, metadata_of
 from pynori.api.records import read_answer as read_answer
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument, RequestTimeout
+from pynori.runtime.time.builtin import import_unfrozen
 
 if TYPE_CHECKING:
     import pandas
@@ -262,6 +263,7 @@ class Results(Generic[T]):
 
     def to_arrow(self) -> Any:
         """Return the results as a `pyarrow.Table`. Requires `pynori[tables]`."""
+        import_unfrozen("pyarrow", "pandas")  # pyarrow imports pandas when it builds its first array.
         from pynori.api.arrow import table_of
         from pynori.api.column_rows import ColumnRows
         from pynori.api.column_tables import table_of_columns

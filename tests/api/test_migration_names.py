@@ -159,3 +159,10 @@ def test_a_unique_value_may_be_cleared_or_move_to_a_unique_field(memory, functio
     migrations = [Migration("change", memory.collection("Users", unique=["email", "login"]), function)]
     for dry_run in (True, False):
         assert memory.migrate(migrations, dry_run=dry_run)[0].changed_count == 1
+
+
+def test_a_misspelled_rename_warns_although_a_document_has_the_new_name(memory):
+    pages = memory.collection("Pages")
+    pages.put_many([{"hits": 1}, {"pageVisits": 7}])
+    with pytest.warns(UserWarning, match="neither field"):
+        memory.migrate([Migration("hits", pages, Rename("page_visits", "hits"))])

@@ -82,3 +82,45 @@ def test_a_stored_column_that_is_not_a_field_gives_no_warning(memory, kind):
     with warnings.catch_warnings(action="error"):
         (id,) = memory.collection(kind, "Pets").put_many(pd.DataFrame({"name": ["Rex"], "type": ["Dog"]}))
     assert memory.get(id)["type"] == "Dog"
+
+
+@dataclass
+class Address:
+    zip: str = ""
+
+
+@dataclass
+class Payment:
+    address: Address | None = None
+    stops: list[Address] | None = None
+
+
+@dataclass
+class Card(Payment):
+    last4: str = ""
+
+
+@pytest.mark.parametrize(
+    ("columns", "path"),
+    [
+        ({"address.postcode": [None, "1"]}, "address.postcode"),
+        ({"address": [None, {"postcode": "1"}]}, "address.postcode"),
+        ({"stops": [[], [{"postcode": "1"}]]}, "stops.postcode"),
+        ({"last4": ["1234", "5678"]}, "last4"),
+        ({"@class": ["Card", None], "last4": ["1234", "5678"]}, "last4"),
+    ],
+)
+def test_no_nested_value_or_column_of_a_subclass_is_dropped_in_silence(memory, columns, path):
+    with pytest.warns(RuntimeWarning, match=f"'{path}' is not a field") as warned:
+        memory.collection(Payment).put_many(pd.DataFrame(columns))
+    assert len(warned) == 1
+
+
+def test_the_table_of_a_family_gives_no_warning(memory):
+    objects = [Payment(Address("1")), Card(stops=[Address("2")], last4="1234")]
+    payments = memory.collection(Payment)
+    payments.put_many(objects)
+    copies = memory.collection(Payment, "Copies")
+    with warnings.catch_warnings(action="error"):
+        copies.put_many(payments.query().to_pandas())
+    assert list(copies) == objects

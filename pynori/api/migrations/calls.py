@@ -84,15 +84,16 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
 
 
 def _warn_of_missing_fields(database: Connected, change: object, report: MigrationReport) -> None:
-    """Warn if a `Rename` has found documents, but none with either field."""
+    """Warn if a `Rename` has changed nothing, although some document lacks the new field too."""
     if not isinstance(change, Rename) or not report.total_count or report.changed_count or report.error_count:
         return
     with database.backend.scan(None, report.collection, "", 0, None, False) as documents:
-        if any(has_path(document, change.new) for document in documents):
+        if all(has_path(document, change.new) for document in documents):
             return
     message = (
-        f"{change} of the migration '{report.name}' has found neither field in '{report.collection}'. "
-        "Check the spelling. Once it has finished, a corrected one needs a new name."
+        f"{change} of the migration '{report.name}' has changed nothing in '{report.collection}', where some "
+        "documents have neither field. Check the spelling and the order. Once it has finished, a corrected one "
+        "needs a new name."
     )
     warnings.warn(message, stacklevel=_CALLER_LEVEL)
 

@@ -7,6 +7,9 @@ because the attributes of a class are not replaced.
 
 from __future__ import annotations
 
+import importlib
+import sys
+from contextlib import suppress
 from datetime import date, datetime
 from typing import Any, Final
 
@@ -23,6 +26,24 @@ class Builtin:
 def unfrozen(kind: Any) -> Any:
     """Return the built-in class for one of freezegun's substitutes, and any other annotation as it is."""
     return _builtin_base(kind) if getattr(kind, "__module__", "") == "freezegun.api" else kind
+
+
+def import_unfrozen(*names: str) -> None:
+    """While freezegun is active, import some packages, if they are installed, with the built-in classes.
+
+    The compiled modules of pandas derive from `datetime`, and crash the process if they get freezegun's substitute.
+    """
+    module = vars(sys.modules["datetime"])
+    if module["datetime"] is Builtin.DATETIME or all(name in sys.modules for name in names):
+        return
+    substitutes = {"date": module["date"], "datetime": module["datetime"]}
+    module.update(date=Builtin.DATE, datetime=Builtin.DATETIME)
+    try:
+        for name in names:
+            with suppress(ImportError):
+                importlib.import_module(name)
+    finally:
+        module.update(substitutes)
 
 
 def builtin_time(value: date) -> date:
