@@ -12,8 +12,8 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
-from collections.abc import Generator
-from contextlib import closing
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -37,14 +37,23 @@ _PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # The path `folder/fil
 def image_pieces(source: Source) -> Generator[bytes, None, None]:
     """Yield the images of all indexes as pieces of the type INDEX. Raises OSError."""
     for index in list(IndexFolders(source.index_directory, source.database_id).entries()):
-        with tempfile.TemporaryDirectory(prefix=".snapshot-", dir=index.parent) as name:
-            copy = Path(name)
+        with _temporary_folder_in(index.parent) as copy:
             if not _copied(source, index, copy):
                 continue
             for path in sorted(copy.glob("*/*")):
                 with path.open("rb") as file:
                     while data := file.read(limits.BACKUP_PIECE_SIZE_BYTES):
                         yield bytes(path.relative_to(copy)) + b"\0" + data
+
+
+@contextmanager
+def _temporary_folder_in(parent: Path) -> Iterator[Path]:
+    # From Python 3.12 on, tempfile returns a path without "..", which is another place if that has followed a link.
+    folder = parent / Path(tempfile.mkdtemp(prefix=".snapshot-", dir=parent)).name
+    try:
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def _copied(source: Source, index: Path, target: Path) -> bool:
