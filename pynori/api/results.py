@@ -275,9 +275,10 @@ class Results(Generic[T]):
 
     def to_pandas(self) -> pandas.DataFrame:
         """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
+        table = self.to_arrow()  # It imports the libraries in a way that is safe under freezegun.
         from pynori.api.arrow import frame_of
 
-        return frame_of(self.to_arrow())
+        return frame_of(table)
 
     def to_numpy(self, field: str) -> NDArray[Any]:
         """Return one field of all results as a NumPy array.

@@ -2,12 +2,12 @@
 
 import warnings
 from dataclasses import dataclass
-from typing import TypedDict
+from typing import Annotated, TypedDict
 
 import msgspec
 import pandas as pd
 import pytest
-from pydantic import AliasPath, BaseModel, Field, model_validator
+from pydantic import AliasPath, BaseModel, BeforeValidator, Field, field_validator, model_validator
 
 
 @dataclass
@@ -106,6 +106,8 @@ class Card(Payment):
         ({"address.postcode": [None, "1"]}, "address.postcode"),
         ({"address": [None, {"postcode": "1"}]}, "address.postcode"),
         ({"stops": [[], [{"postcode": "1"}]]}, "stops.postcode"),
+        ({"stops": [(), ({"postcode": "1"},)]}, "stops.postcode"),
+        ({"address": [{"zip": "1"}, {"zip": "2", 7: "x"}]}, "address.7"),
         ({"last4": ["1234", "5678"]}, "last4"),
         ({"@class": ["Card", None], "last4": ["1234", "5678"]}, "last4"),
     ],
@@ -124,3 +126,26 @@ def test_the_table_of_a_family_gives_no_warning(memory):
     with warnings.catch_warnings(action="error"):
         copies.put_many(payments.query().to_pandas())
     assert list(copies) == objects
+
+
+class Strict(BaseModel, extra="forbid"):
+    item: Plain
+
+
+def from_cents(item):
+    return {"price": item["cents"] / 100} if isinstance(item, dict) and "cents" in item else item
+
+
+class Converting(BaseModel):
+    annotated: list[Annotated[Plain, BeforeValidator(from_cents)]]
+    decorated: Plain
+    _convert = field_validator("decorated", mode="before")(from_cents)
+
+
+def test_a_nested_name_warns_unless_a_validator_gets_it(memory):
+    with pytest.warns(RuntimeWarning, match="'item.cents' is not a field"):
+        memory.collection(Strict).put_many(pd.DataFrame({"item": [{"cents": 250}]}))
+    converting = memory.collection(Converting)
+    with warnings.catch_warnings(action="error"):
+        (id,) = converting.put_many(pd.DataFrame({"annotated": [[{"cents": 250}]], "decorated": [{"cents": 250}]}))
+    assert converting[id].annotated[0].price == converting[id].decorated.price == 2.5

@@ -28,13 +28,13 @@ def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[Uniqu
     for rule in rules:
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
         paths = tuple(sorted(moved.values()))  # as `unique=` declares them
+        renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
+        if renamed.name.lower() == rule.name.lower() and set(paths) != set(rule.paths):
+            raise InvalidArgument(
+                f"the rule '{rule.name}' cannot follow a rename that changes only case, since index names ignore "
+                "that. Delete the index before the migration, and pass the new name to unique=."
+            )
         if all(set(other.paths) != set(paths) for other in rules):
-            renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
-            if renamed.name.lower() == rule.name.lower():
-                raise InvalidArgument(
-                    f"the rule '{rule.name}' cannot follow a rename that changes only case, since index names ignore "
-                    "that. Delete the index before the migration, and pass the new name to unique=."
-                )
             yield renamed
 
 

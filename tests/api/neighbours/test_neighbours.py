@@ -109,13 +109,14 @@ def test_times_are_stored_and_compared_under_freezegun(first_use):
     run("-m", "frozen", first_use)
 
 
-def test_the_first_table_under_freezegun_does_not_crash_in_the_import_of_pandas():
-    program = """
+@pytest.mark.parametrize("table", ["polars.DataFrame(rows.query())", "rows.query().to_pandas()"])
+def test_the_first_table_under_freezegun_does_not_crash_in_the_import_of_pandas(table):
+    program = f"""
 import freezegun, polars, pynori
 rows = pynori.open("mem://").collection("Rows")
-rows.put({"day": "2026-01-01"})
+rows.put(dict(day="2026-01-01"))
 with freezegun.freeze_time("2020-01-01"):
-    assert polars.DataFrame(rows.query()).shape == rows.query().to_pandas().shape == (1, 2)
+    assert {table}.shape == (1, 2)
 """
     run("-W", "error::RuntimeWarning", "-c", program)
 
