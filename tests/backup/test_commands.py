@@ -1,7 +1,10 @@
 """`pynori backup` and `pynori restore`, with and without a server, and the page that leads through them."""
 
 import json
+import re
 import shutil
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -16,6 +19,7 @@ from pynori.cli.main import cli
 from pynori.cli.restore import moment_of
 from tests.backup.served import BY_AGE, USERS, ages, content, fill, restore
 from tests.backup.soak import Soak
+from tests.embed.compile import ENVIRONMENT
 from tests.http.conftest import opened_api
 from tests.system.e2e.conftest import command_line, serve  # noqa: F401  (fixtures)
 from tests.system.e2e.test_manual import DEFAULT_URL, EXAMPLE, page, perform
@@ -45,6 +49,7 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
         (_, restoring, _), (_, copying, _), (_, replacing, _) = EXAMPLE.findall(page("restore"))
         commands = f"{restoring}{copying}pynori database delete ShopBefore\n"
         commands = commands.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
+        save_scripts(tmp_path, server.url)
         perform(commands.replace(DEFAULT_URL, server.url), server.url, tmp_path)
         assert [shop.get("orders/1")["Total"], shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [1, 2, 3]
         assert server.text("/databases/Shop/attachments?id=orders/2&name=bill") == '"paid"'
@@ -59,18 +64,37 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
             assert newest.get("users/1")["Age"] == 2
 
 
-def test_the_script_that_recovers_missing_documents_keeps_digits_and_metadata(tmp_path: Path) -> None:
-    script = page("restore").partition("```python\n")[2].partition("```")[0].replace(DEFAULT_URL, str(tmp_path))
+def save_scripts(folder: Path, url: str) -> None:
+    """Save the scripts of the page under the names in their first lines."""
+    for script in re.findall(r"```python\n(.*?)```", page("restore"), re.DOTALL):
+        (folder / script.split()[1]).write_text(script.replace(DEFAULT_URL, url), encoding="utf-8")
+
+
+def test_the_script_recovers_exact_documents_and_only_from_a_migrated_copy(tmp_path: Path) -> None:
+    def mark(order):
+        if order.id == "orders/2" and is_interrupted:
+            raise RuntimeError("interrupted")
+        order["marked"] = True
+
+    def recover():
+        command = [sys.executable, "recover.py"]
+        return subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True)
+
+    save_scripts(tmp_path, str(tmp_path))
     total = Decimal("1234567890123456.780")
-    with pynori.open(tmp_path / "Shop") as shop:
+    with pynori.open(tmp_path / "Shop") as shop, pynori.open(tmp_path / "ShopBefore") as before:
         shop.put("orders/1", {"total": 5})
-        with pytest.raises(pynori.errors.PynoriError):
-            exec(script, {})
-        with pynori.open(tmp_path / "ShopBefore") as before:
-            before.put("orders/1", {"total": 1})
-            before.collection("Orders").put({"total": total}, id=2, ttl=3_600)
-        exec(script, {})
-        assert shop.get("orders/1") == {"total": 5}
+        before.put("orders/1", {"total": 1})
+        before.collection("Orders").put({"total": total}, id=2, ttl=3_600)
+        is_interrupted = True
+        shop.collection("Orders").migrate(mark, name="mark")
+        with pytest.raises(RuntimeError, match="interrupted"):
+            before.collection("Orders").migrate(mark, name="mark")
+        assert "Not finished in both databases: ['mark']" in recover().stderr
+        is_interrupted = False
+        before.collection("Orders").migrate(mark, name="mark")
+        assert recover().stdout == "recovered orders/2\n"
+        assert [shop.get("orders/1")["total"], shop.get("orders/2")["marked"]] == [5, True]
         assert "@expires" in shop.get("orders/2").metadata
         assert str(total).encode() in shop.backend.read_latest("orders/2").json
 
