@@ -271,7 +271,7 @@ class Results(Generic[T]):
         rows: Sequence[msgspec.Raw] = self._answer.results
         if isinstance(rows, ColumnRows) and rows and not (self._are_parts_typed or self._selected_kinds):
             return table_of_columns(rows)
-        return table_of(self._as_read(rows), self._row_kind)
+        return table_of(self._shown_rows, self._row_kind)
 
     def to_pandas(self) -> pandas.DataFrame:
         """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
@@ -291,6 +291,14 @@ class Results(Generic[T]):
         kind = self._row_kind if self._selected_kinds else self._kind
         array: NDArray[Any] = array_of(self._as_read(self._answer.results), kind, field)
         return array
+
+    @cached_property
+    def _shown_rows(self) -> Sequence[msgspec.Raw]:
+        """The rows of all tables of these results.
+
+        A default factory gives another value at each read, which a write-back would take for an edit.
+        """
+        return self._as_read(self._answer.results)
 
     def _as_read(self, texts: Sequence[msgspec.Raw]) -> Sequence[msgspec.Raw]:
         """Return some results with the values that their objects have. Raises DocumentDoesNotFit."""

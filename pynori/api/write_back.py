@@ -70,6 +70,8 @@ def put_table(
             rows = check_own_ids(documents, rows) if id == "id" else rows
             other_names = {} if id is None else _other_names(documents)
             rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
+        if id is not None and (other_names := _other_names(documents)):
+            rows = _warn_of_two_values(rows, other_names)
         if id is None:
             values = NewRows(documents.model.kind, table).restore_all(rows)
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
@@ -91,6 +93,21 @@ def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
     """Return all names of each renamed field, by any of them."""
     fields = (field for base in documents.model.shapes for shape in base.family() for field in shape.renamed)
     return {name: field.read_names for field in fields if field.has_history for name in field.read_names}
+
+
+def _warn_of_two_values(rows: Iterator[Row], other_names: dict[str, tuple[str, ...]]) -> Iterator[Row]:
+    """Yield the rows, and warn once for each field for which a row has different values under two of its names."""
+    unreported = set(other_names.values())
+    for row in rows:
+        for names in list(unreported):
+            filled = [name for name in names if row.get(name) is not None]
+            if different := [name for name in filled[1:] if not is_same_cell(row[name], row[filled[0]])]:
+                unreported.remove(names)
+                warn_caller(
+                    f"a row has different values in '{filled[0]}' and '{different[0]}', which are names of one field, "
+                    "and only one is stored. Merge the two columns, or read the table through the class."
+                )
+        yield row
 
 
 def _select(rows: Iterable[Row], columns: list[str], other_names: dict[str, tuple[str, ...]]) -> Iterator[Row]:

@@ -1,10 +1,11 @@
 """A table that was flattened, or converted by another library or format, is written back without a silent loss."""
 
 import io
+import itertools
 import math
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime
-from typing import Any
+from typing import Annotated, Any
 
 import duckdb
 import pandas as pd
@@ -236,3 +237,18 @@ def test_a_dotted_key_of_one_document_does_not_misplace_the_cell_of_another(memo
     rows, _, ids = store(memory, [{"l": {"a.b": 1}}, {"l": {"a": {"c": 2}}}])
     rows.put_many(pd.DataFrame({"id": ids, "l.a.b": [7, 7]}), id="id", columns=["l.a.b"])
     assert [rows[id]["l"] for id in ids] == [{"a.b": 7}, {"a": {"c": 2, "b": 7}}]
+
+
+def test_the_value_of_a_default_factory_is_no_edit(memory):
+    kind = make_dataclass("Row", [("n", int), ("token", int, field(default_factory=itertools.count().__next__))])
+    rows, results, (id,) = store(memory, [{"n": 1}], kind)
+    rows.put_many(results.to_pandas().assign(n=2), id="id", original=results)
+    assert memory.get(id) == {"n": 2}
+
+
+def test_two_values_under_the_names_of_one_field_warn(memory):
+    _, results, _ = store(memory, [{"visits": 3}, {"hits": 7}])
+    pages = memory.collection(make_dataclass("Row", [("hits", Annotated[int, pynori.Formerly("visits")], 0)]))
+    pages.put_many(results.to_pandas(), id="id", original=results)
+    with pytest.warns(RuntimeWarning, match="different values in 'hits' and 'visits'"):
+        pages.put_many(results.to_pandas().fillna(0), id="id", original=results)

@@ -1,11 +1,13 @@
 """A changed name of a migration, a collection or a field neither repeats nor loses anything in silence."""
 
 import asyncio
+from dataclasses import dataclass
+from typing import Annotated
 
 import pytest
 
 import pynori
-from pynori import Migration, Rename, limits
+from pynori import Formerly, Migration, Rename, limits
 from pynori.errors import InvalidArgument
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -166,3 +168,41 @@ def test_a_misspelled_rename_warns_although_a_document_has_the_new_name(memory):
     pages.put_many([{"hits": 1}, {"pageVisits": 7}])
     with pytest.warns(UserWarning, match="neither field"):
         memory.migrate([Migration("hits", pages, Rename("page_visits", "hits"))])
+
+
+@dataclass
+class Event:
+    user: str = ""
+
+
+@dataclass
+class SignedUp(Event):
+    plan: Annotated[str, Formerly("tier")] = ""
+
+
+@dataclass
+class Paid(Event):
+    tier: str = "basic"
+
+
+@dataclass
+class Log:
+    entries: list[SignedUp]
+
+
+def test_a_rename_does_not_take_the_field_of_a_related_class(memory):
+    events = memory.collection(Event)
+    key = events.put(Paid(tier="gold"))
+    with pytest.raises(InvalidArgument, match=r"would hide the value of Paid\.tier.*tests '@class'"):
+        memory.migrate([Migration("plan", events, Rename("tier", "plan"))])
+    assert events[key] == Paid(tier="gold")
+
+
+def test_a_rename_must_end_at_a_name_that_the_class_reads(memory):
+    logs = memory.collection(Log)
+    key = memory.collection("Logs").put({"entries": [{"tier": "gold"}]})
+    first = Migration("level", logs, Rename("entries.tier", "entries.level"))
+    with pytest.raises(InvalidArgument, match=r"does not read 'level'\. Rename it to 'plan'"):
+        memory.migrate([first], dry_run=True)
+    memory.migrate([first, Migration("plan", logs, Rename("entries.level", "entries.plan"))])
+    assert memory.get(key) == {"entries": [{"plan": "gold"}]}

@@ -15,6 +15,7 @@ from pynori.api.migrations.former_names import admit_single, check_collection, w
 from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
+from pynori.api.migrations.rename_check import check_rename
 from pynori.api.migrations.runner import Runner
 from pynori.api.names import folded, plural
 from pynori.errors import InvalidArgument, PynoriError
@@ -35,9 +36,10 @@ def migrate_all(
     records = {}
     for migration in order:
         records[migration] = _read_record(database, migration)
-    for migration, record in records.items():
-        if not record.finished:
+    for position, migration in enumerate(order):
+        if not records[migration].finished:
             check_collection(database.backend, migration)
+            check_rename(migration, order[position + 1 :])
     validate_order(database.backend, order)
     if all(record == Record() for record in records.values()):
         warn_of_unrelated_list(database.backend, order)

@@ -47,12 +47,21 @@ class Migration:
             raise InvalidArgument(f"collection must be a collection, a name or a class, got {collection!r:.60}")
         if not callable(change) or inspect.iscoroutinefunction(change):
             raise InvalidArgument(f"a migration needs a Rename or a function that is not async, got {change!r:.60}")
+        self._kind = _kind_of(collection)
         self.name = name
         self.collection = collection_name
         self.change: Callable[..., object] = change
 
     def __repr__(self) -> str:
         return f"Migration({self.name!r}, {self.collection!r}, {self.change!r})"
+
+
+def _kind_of(collection: object) -> Any:
+    """Return the class or the union with which a program reads a collection, or Any if that is not known."""
+    if isinstance(collection, type):
+        return collection
+    model = getattr(getattr(collection, "sync", collection), "model", None)
+    return Any if model is None else model.kind
 
 
 def _name_of(collection: object) -> str:

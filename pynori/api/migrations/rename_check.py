@@ -1,0 +1,75 @@
+"""Refuses a `Rename` that contradicts the history which the collection's class declares.
+
+A class that says `Formerly("tier")` has told where that value belongs. A rename of `tier` to another name, or one that
+also takes the `tier` of a related class, would leave the value where no field reads it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from pynori.api.mapping import shapes
+from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.migrations.definitions import Migration
+from pynori.api.migrations.rename import Rename
+from pynori.api.names import folded
+from pynori.errors import InvalidArgument
+
+
+def check_rename(migration: Migration, later: Sequence[Migration]) -> None:
+    """Raise InvalidArgument if a class would lose the value that a migration renames. `later` follow it in its list."""
+    rename = migration.change
+    if not isinstance(rename, Rename) or rename.old[:-1] != rename.new[:-1]:
+        return
+    old_name = rename.old[-1]
+    readers = _readers_of(old_name, _classes_at(migration._kind, rename.old[:-1]))
+    if not any(old_name in field.former_names for _, field in readers):
+        return
+    final_name = _final_name(rename, migration.collection, later)
+    for shape, field in readers:
+        if final_name is None or final_name in (field.name, *field.other_names):
+            continue
+        advice = f"Rename it to '{field.name}'."
+        if old_name not in field.former_names:
+            advice = "Use a function that tests '@class' instead."
+        raise InvalidArgument(
+            f"{rename} of the migration '{migration.name}' would hide the value of {shape.of.__name__}."
+            f"{field.attribute}, which does not read '{final_name}'. {advice}"
+        )
+
+
+def _final_name(rename: Rename, collection: str, later: Sequence[Migration]) -> str | None:
+    """Return the name that the value has after the later renames, or None if one moves it to another object."""
+    path = rename.new
+    for migration in later:
+        change = migration.change
+        if isinstance(change, Rename) and change.old == path and folded(migration.collection) == folded(collection):
+            path = change.new
+    return path[-1] if path[:-1] == rename.new[:-1] else None
+
+
+def _readers_of(name: str, classes: list[Shape]) -> list[tuple[Shape, FieldShape]]:
+    return [(shape, field) for shape in classes for field in shape.fields if name in (field.name, *field.other_names)]
+
+
+def _classes_at(kind: Any, path: Sequence[str]) -> list[Shape]:
+    """Return the classes, with their subclasses, of the objects at a path. Like a `Rename`, it passes through lists."""
+    classes: list[Shape] = []
+    for option in shapes.options_of(kind):
+        if shapes.is_sequence(option):
+            classes += _classes_at(shapes.item_of(option), path)
+        elif (base := shapes.shape_of(option)) is not None and not path:
+            classes += _newest(base)
+        elif base is not None:
+            for _, field in _readers_of(path[0], _newest(base)):
+                classes += _classes_at(field.kind, path[1:])
+    return classes
+
+
+def _newest(base: Shape) -> list[Shape]:
+    """Return a class and its subclasses, without the earlier definitions that a notebook leaves behind."""
+    by_title: dict[tuple[str, str], Shape] = {}
+    for shape in base.family():
+        by_title.setdefault((shape.of.__module__, shape.of.__qualname__), shape)
+    return list(by_title.values())
