@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import dataclass
+from types import FunctionType
 from typing import Annotated
 
 import pytest
@@ -85,8 +86,10 @@ def test_the_only_migration_is_not_edited_and_renamed_in_silence(memory):
 
 
 def test_a_half_done_migration_does_not_begin_again_under_a_new_name(memory, half_done):
+    renamed = FunctionType(double.__code__, globals(), "retry")
+    renamed.__qualname__ = "retry"
     with pytest.raises(InvalidArgument, match="name='double'"):
-        half_done.migrate(double, name="retry")
+        half_done.migrate(renamed)
     for function in (double, tag):
         with pytest.raises(InvalidArgument, match="has begun"):
             memory.migrate([Migration("retry", half_done, function)])
@@ -94,6 +97,11 @@ def test_a_half_done_migration_does_not_begin_again_under_a_new_name(memory, hal
         assert half_done.migrate(tag) == 2
     half_done.migrate(double)
     assert numbers_in(memory, "Rows") == [2, 10]
+
+
+def test_a_chosen_name_begins_again_beside_a_half_done_migration_with_a_warning(memory, half_done):
+    with pytest.warns(UserWarning, match="'double' is half done"):
+        assert half_done.migrate(double, name="again") == 2
 
 
 def test_a_migration_of_a_renamed_collection_is_not_skipped(db):

@@ -100,7 +100,8 @@ def admit_single(backend: Backend, migration: Migration, is_named: bool) -> bool
         return False
     for state, record in history:
         if not record.finished and folded(state.collection) == folded(migration.collection):
-            _check_half_done(migration, state.name, state.name in alike and _may_be_equal(record, exact))
+            is_renamed_function = not is_named and state.name in alike and _may_be_equal(record, exact)
+            _check_half_done(migration, state.name, is_renamed_function)
     if finished and not is_named:
         message = (
             f"the migration '{migration.name}' resembles '{min(finished)}', which has finished, and runs as a new one. "
@@ -114,15 +115,15 @@ def _may_be_equal(record: Record, exact: str | None) -> bool:
     return exact is None or record.exact_fingerprint in (None, exact)
 
 
-def _check_half_done(migration: Migration, half_done_name: str, has_same_function: bool) -> None:
-    """Refuse to begin again what is half done. Warn of another function, which may be a corrected one."""
-    if has_same_function:
+def _check_half_done(migration: Migration, half_done_name: str, is_renamed_function: bool) -> None:
+    """Refuse to begin again what is half done. Only warn of another function, or if the program has chosen a name."""
+    if is_renamed_function:
         raise InvalidArgument(
             f"the migration '{migration.name}' has the function of '{half_done_name}', which is half done, and would "
             f"change its first documents twice. Pass name='{half_done_name}' to resume that one."
         )
     message = (
         f"the migration '{migration.name}' begins at the first document, although '{half_done_name}' is half done. "
-        f"A corrected function must keep its name to resume, as in name='{half_done_name}'."
+        f"To resume that one instead, also with a corrected function, pass name='{half_done_name}'."
     )
     warn_caller(message, UserWarning)
