@@ -45,6 +45,7 @@ class Channel:
         self.connection = connection
         self.is_reserved = False  # True while a snapshot has this connection to itself.
         self.has_old_holder = False  # True if the holder's greeting was that of version 0.3.0 or older.
+        self.first_etag = 0  # the holder's last etag when this connection was made
         self.on_abandon: Callable[[socket.socket], None] | None = None  # It gets the socket of an unfinished call.
 
     @property

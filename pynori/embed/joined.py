@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 import threading
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -134,6 +135,7 @@ def find_holder(folder: BoundFolder, options: Options, open_files: _OpenFiles) -
                 )
                 raise WrongKey(f"{directory}: the files are {why}")
             channel.has_old_holder = len(more) < 2
+            channel.first_etag = channel.call("last_etag")
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
     raise DatabaseInUse(_no_response_message(folder, options))
@@ -192,6 +194,8 @@ class Joined(Backend):
         self._folder = folder.copy()
         self._options = options
         self._id = id
+        self._known_etag = 0 if channel is None else channel.first_etag  # the highest that a holder has reported
+        self._has_met_older_copy = False
         self._process_id = os.getpid()
         self._connecting = threading.Lock()  # guards the change of _held and _is_closed
         self._held: Held | None = None
@@ -229,6 +233,8 @@ class Joined(Backend):
     def _check_open(self) -> None:
         if self._is_closed or os.getpid() != self._process_id:
             raise DatabaseClosed(CLOSED)
+        if self._has_met_older_copy:
+            raise DatabaseClosed(f"{self.location} now contains an older copy of the database. Open it again.")
 
     def _backend_or_channel(self) -> Held | Channel:
         """Return how to make a call: this process's own backend if it is the holder, and otherwise a channel to the
@@ -243,14 +249,37 @@ class Joined(Backend):
             self._check_open()
             if self._held is not None:
                 return self._held
+            known_etag = self._known_etag  # Other threads may raise it after the holder has reported its own.
             with contextlib.closing(self._folder.copy()) as folder:
                 backend_or_channel, id = self._connect(folder)
             if id != self._id:
                 backend_or_channel.close()
                 raise DatabaseClosed(f"{self.location} now contains a different database. Open it again.")
+            self._require_known_writes(backend_or_channel, known_etag)
             if isinstance(backend_or_channel, Held):
                 self._adopt(backend_or_channel)
             return backend_or_channel
+
+    def _require_known_writes(self, way: Held | Channel, known_etag: int) -> None:
+        """Refuse all calls from now on if the files end before an etag that a holder has reported.
+
+        The identity of the data file would not tell, because a compaction replaces that too.
+        """
+        last_etag = way.last_etag() if isinstance(way, Held) else way.first_etag
+        if last_etag < known_etag:
+            self._has_met_older_copy = True
+            way.close()
+            self._check_open()
+        self._note_etag(last_etag)
+
+    def _note_etag(self, etag: int) -> None:
+        if etag > self._known_etag:
+            self._known_etag = etag
+
+    def _received(self, fields: list[Any]) -> ReceivedResult:
+        result = ReceivedResult(*fields)
+        self._note_etag(result.etag)
+        return result
 
     def _connect(self, folder: BoundFolder) -> tuple[Held | Channel, str]:
         return _hold_or_connect(folder, self._options, create=False)
@@ -320,7 +349,7 @@ class Joined(Backend):
             results = self._once("write_guarded", commands, transaction.checks)
         else:
             results = self._once("write", commands)
-        return [ReceivedResult(*result) if isinstance(result, list) else result for result in results]
+        return [self._received(result) if isinstance(result, list) else result for result in results]
 
     @property
     def takes_edits(self) -> bool:
@@ -337,13 +366,18 @@ class Joined(Backend):
         if response is None or isinstance(response, Edited):
             return response
         match_count, written, json, stale_index = response
-        return Edited(match_count, None if written is None else ReceivedResult(*written), json, stale_index)
+        return Edited(match_count, None if written is None else self._received(written), json, stale_index)
 
     def upsert(self, request: UpsertRequest) -> Upserted | None:
         if self._held is not None:
             return self._held.upsert(request)
         response = self._once("upsert", msgspec.json.encode(request))
-        return None if response in (None, b"null") else msgspec.json.decode(response, type=Upserted)
+        if response in (None, b"null"):
+            return None
+        upserted = msgspec.json.decode(response, type=Upserted)
+        if own_entry := re.search(rf":(\d+)-{re.escape(self._id)}", upserted.change_vector):
+            self._note_etag(int(own_entry[1]))
+        return upserted
 
     def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
         results = self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
@@ -369,7 +403,11 @@ class Joined(Backend):
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
         result = self._once("increment", id, collection, amounts)
-        return ReceivedDocument(*result) if isinstance(result, list) else cast("Stored | None", result)
+        if not isinstance(result, list):
+            return cast("Stored | None", result)
+        document = ReceivedDocument(*result)
+        self._note_etag(document.etag)
+        return document
 
     def _once(self, name: str, *arguments: Any, more_ms: int = 0) -> Any:
         """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.

@@ -47,6 +47,9 @@ class Reader(ReadOnlyBackend, Joined):
     def _connect(self, folder: BoundFolder) -> tuple[Held | Channel, str]:
         return _read_or_connect(folder, self._options)
 
+    def _require_known_writes(self, way: Held | Channel, known_etag: int) -> None:
+        """Accept an older copy of the database too, because a reader has no writes to lose."""
+
     def _adopt(self, held: Held) -> None:
         super()._adopt(held)
         if self._options.join:
