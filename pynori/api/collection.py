@@ -618,7 +618,7 @@ class Collection(Generic[T]):
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
         with self._database.postpone_reviews():
-            return migrate_collection(self.documents, Migration(name, self.name, function), is_named)
+            return migrate_collection(self.documents, Migration(name, self, function), is_named)
 
     @ordered("_database")
     def drop(self) -> int:

@@ -70,8 +70,8 @@ def put_table(
             rows = check_own_ids(documents, rows) if id == "id" else rows
             other_names = {} if id is None else _other_names(documents)
             rows = _select(rows, list(columns) if id is None else [id, *columns], other_names)
-        if id is not None and (other_names := _other_names(documents)):
-            rows = _warn_of_two_values(rows, other_names)
+        if id is not None and (spellings := _spellings_of_fields(documents)):
+            rows = _warn_of_two_values(rows, spellings)
         if id is None:
             values = NewRows(documents.model.kind, table).restore_all(rows)
             return BulkPut(documents, None, None, values, hasattr(table, "__len__")).run()
@@ -95,9 +95,16 @@ def _other_names(documents: Documents[Any]) -> dict[str, tuple[str, ...]]:
     return {name: field.read_names for field in fields if field.has_history for name in field.read_names}
 
 
-def _warn_of_two_values(rows: Iterator[Row], other_names: dict[str, tuple[str, ...]]) -> Iterator[Row]:
+def _spellings_of_fields(documents: Documents[Any]) -> set[tuple[str, ...]]:
+    """Return the names of each renamed field, unless a related class has separate fields for two of them."""
+    family = [shape for base in documents.model.shapes for shape in base.family()]
+    spellings = set(_other_names(documents).values())
+    return {names for names in spellings if all(len(shape.by_name.keys() & names) < 2 for shape in family)}
+
+
+def _warn_of_two_values(rows: Iterator[Row], spellings: set[tuple[str, ...]]) -> Iterator[Row]:
     """Yield the rows, and warn once for each field for which a row has different values under two of its names."""
-    unreported = set(other_names.values())
+    unreported = set(spellings)
     for row in rows:
         for names in list(unreported):
             filled = [name for name in names if row.get(name) is not None]

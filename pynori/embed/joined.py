@@ -195,6 +195,7 @@ class Joined(Backend):
         self._options = options
         self._id = id
         self._known_etag = 0 if channel is None else channel.first_etag  # the highest that a holder has reported
+        self._etag_lock = threading.RLock()  # It is reentrant because a signal handler may write.
         self._has_met_older_copy = False
         self._process_id = os.getpid()
         self._connecting = threading.Lock()  # guards the change of _held and _is_closed
@@ -249,7 +250,8 @@ class Joined(Backend):
             self._check_open()
             if self._held is not None:
                 return self._held
-            known_etag = self._known_etag  # Other threads may raise it after the holder has reported its own.
+            with self._etag_lock:  # Other threads may raise it after the holder has reported its own.
+                known_etag = self._known_etag
             with contextlib.closing(self._folder.copy()) as folder:
                 backend_or_channel, id = self._connect(folder)
             if id != self._id:
@@ -273,8 +275,8 @@ class Joined(Backend):
         self._note_etag(last_etag)
 
     def _note_etag(self, etag: int) -> None:
-        if etag > self._known_etag:
-            self._known_etag = etag
+        with self._etag_lock:
+            self._known_etag = max(self._known_etag, etag)
 
     def _received(self, fields: list[Any]) -> ReceivedResult:
         result = ReceivedResult(*fields)

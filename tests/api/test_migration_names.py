@@ -203,7 +203,23 @@ def test_a_rename_does_not_take_the_field_of_a_related_class(memory):
     key = events.put(Paid(tier="gold"))
     with pytest.raises(InvalidArgument, match=r"would hide the value of Paid\.tier.*tests '@class'"):
         memory.migrate([Migration("plan", events, Rename("tier", "plan"))])
+    with pytest.raises(InvalidArgument, match="would hide the value"):
+        events.migrate(Rename("tier", "plan"), name="plan")
     assert events[key] == Paid(tier="gold")
+
+
+def test_a_new_database_replays_a_rename_beside_later_classes(memory):
+    memory.migrate([Migration("plan", Event, Rename("tier", "plan"))])
+    assert [state.name for state in memory.migrations() if state.finished] == ["plan"]
+
+
+def test_a_rename_may_leave_a_value_to_a_later_function(memory):
+    def finish(document):
+        document["plan"] = document.pop("old").upper()
+
+    key = memory.collection("SignedUps").put({"tier": "gold"})
+    memory.migrate([Migration("aside", SignedUp, Rename("tier", "old")), Migration("finish", SignedUp, finish)])
+    assert memory.get(key) == {"plan": "GOLD"}
 
 
 def test_a_rename_must_end_at_a_name_that_the_class_reads(memory):

@@ -39,7 +39,7 @@ def migrate_all(
     for position, migration in enumerate(order):
         if not records[migration].finished:
             check_collection(database.backend, migration)
-            check_rename(migration, order[position + 1 :])
+            check_rename(database.backend, migration, order[position + 1 :])
     validate_order(database.backend, order)
     if all(record == Record() for record in records.values()):
         warn_of_unrelated_list(database.backend, order)
@@ -77,6 +77,7 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
         return 0
     if not record.finished:
         check_collection(backend, migration)
+        check_rename(backend, migration, ())
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
     if runner.has_run and not runner.report.total_count:

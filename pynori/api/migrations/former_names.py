@@ -124,6 +124,6 @@ def _check_half_done(migration: Migration, half_done_name: str, is_renamed_funct
         )
     message = (
         f"the migration '{migration.name}' begins at the first document, although '{half_done_name}' is half done. "
-        f"To resume that one instead, also with a corrected function, pass name='{half_done_name}'."
+        f"The same function would change some documents twice. To resume that one, pass name='{half_done_name}'."
     )
     warn_caller(message, UserWarning)

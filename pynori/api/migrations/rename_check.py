@@ -9,16 +9,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from pynori.api.backend import Backend
 from pynori.api.mapping import shapes
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.migrations.definitions import Migration
-from pynori.api.migrations.rename import Rename
+from pynori.api.migrations.rename import Path, Rename, has_path
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 
 
-def check_rename(migration: Migration, later: Sequence[Migration]) -> None:
-    """Raise InvalidArgument if a class would lose the value that a migration renames. `later` follow it in its list."""
+def check_rename(backend: Backend, migration: Migration, later: Sequence[Migration]) -> None:
+    """Raise InvalidArgument if a class would lose a value that a migration renames. `later` follow it in its list."""
     rename = migration.change
     if not isinstance(rename, Rename) or rename.old[:-1] != rename.new[:-1]:
         return
@@ -27,26 +28,39 @@ def check_rename(migration: Migration, later: Sequence[Migration]) -> None:
     if not any(old_name in field.former_names for _, field in readers):
         return
     final_name = _final_name(rename, migration.collection, later)
-    for shape, field in readers:
-        if final_name is None or final_name in (field.name, *field.other_names):
-            continue
-        advice = f"Rename it to '{field.name}'."
-        if old_name not in field.former_names:
-            advice = "Use a function that tests '@class' instead."
-        raise InvalidArgument(
-            f"{rename} of the migration '{migration.name}' would hide the value of {shape.of.__name__}."
-            f"{field.attribute}, which does not read '{final_name}'. {advice}"
-        )
+    losers = [(shape, field) for shape, field in readers if final_name not in (field.name, *field.other_names)]
+    if final_name is None or not losers or not _is_stored(backend, migration.collection, rename.old):
+        return
+    shape, field = losers[0]
+    advice = f"Rename it to '{field.name}'."
+    if old_name not in field.former_names:
+        advice = "Use a function that tests '@class' instead."
+    raise InvalidArgument(
+        f"{rename} of the migration '{migration.name}' would hide the value of {shape.of.__name__}."
+        f"{field.attribute}, which does not read '{final_name}'. {advice}"
+    )
 
 
 def _final_name(rename: Rename, collection: str, later: Sequence[Migration]) -> str | None:
-    """Return the name that the value has after the later renames, or None if one moves it to another object."""
+    """Return the name that the value has after the later migrations, or None if that cannot be told."""
     path = rename.new
     for migration in later:
+        if folded(migration.collection) != folded(collection):
+            continue
         change = migration.change
-        if isinstance(change, Rename) and change.old == path and folded(migration.collection) == folded(collection):
+        if not isinstance(change, Rename) or change.new == rename.old:
+            return None
+        if change.old == path:
             path = change.new
+        elif path[: len(change.old)] == change.old:  # It moves an object around the value.
+            return None
     return path[-1] if path[:-1] == rename.new[:-1] else None
+
+
+def _is_stored(backend: Backend, collection: str, path: Path) -> bool:
+    """Return whether any document has a field. A new database replays its migrations beside much later classes."""
+    with backend.scan(None, collection, "", 0, None, False) as documents:
+        return any(has_path(document, path) for document in documents)
 
 
 def _readers_of(name: str, classes: list[Shape]) -> list[tuple[Shape, FieldShape]]:
