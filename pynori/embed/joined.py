@@ -195,7 +195,6 @@ class Joined(Backend):
         self._options = options
         self._id = id
         self._known_etag = 0 if channel is None else channel.first_etag  # the highest that a holder has reported
-        self._etag_lock = threading.RLock()  # It is reentrant because a signal handler may write.
         self._has_met_older_copy = False
         self._process_id = os.getpid()
         self._connecting = threading.Lock()  # guards the change of _held and _is_closed
@@ -250,8 +249,7 @@ class Joined(Backend):
             self._check_open()
             if self._held is not None:
                 return self._held
-            with self._etag_lock:  # Other threads may raise it after the holder has reported its own.
-                known_etag = self._known_etag
+            known_etag = self._known_etag  # Other threads may raise it after the holder has reported its own.
             with contextlib.closing(self._folder.copy()) as folder:
                 backend_or_channel, id = self._connect(folder)
             if id != self._id:
@@ -275,8 +273,9 @@ class Joined(Backend):
         self._note_etag(last_etag)
 
     def _note_etag(self, etag: int) -> None:
-        with self._etag_lock:
-            self._known_etag = max(self._known_etag, etag)
+        """Raise the known etag. A race only leaves it lower, and a lock could deadlock a signal handler's write."""
+        if etag > self._known_etag:
+            self._known_etag = etag
 
     def _received(self, fields: list[Any]) -> ReceivedResult:
         result = ReceivedResult(*fields)

@@ -230,3 +230,11 @@ def test_a_rename_must_end_at_a_name_that_the_class_reads(memory):
         memory.migrate([first], dry_run=True)
     memory.migrate([first, Migration("plan", logs, Rename("entries.level", "entries.plan"))])
     assert memory.get(key) == {"entries": [{"plan": "gold"}]}
+
+
+def test_a_rename_is_checked_against_the_results_of_earlier_migrations(memory):
+    key = memory.collection("Logs").put({"lines": [{"tier": "gold"}]})
+    parent = Migration("entries", Log, Rename("lines", "entries"))
+    with pytest.raises(InvalidArgument, match="does not read 'level'"):
+        memory.migrate([parent, Migration("level", Log, Rename("entries.tier", "entries.level"))])
+    assert memory.get(key) == {"entries": [{"tier": "gold"}]}

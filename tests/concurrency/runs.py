@@ -39,6 +39,7 @@ PUBLISHED = {
     "IndexNames._lowered",
     "IndexPlans._compiled",
     "Job._reason",
+    "Joined._known_etag",
     "Joined.guards_queries",
     "Node.answer_ms",
     "Node.has_failed",

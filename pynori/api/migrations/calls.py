@@ -36,13 +36,14 @@ def migrate_all(
     records = {}
     for migration in order:
         records[migration] = _read_record(database, migration)
-    for position, migration in enumerate(order):
-        if not records[migration].finished:
+    for migration, record in records.items():
+        if not record.finished:
             check_collection(database.backend, migration)
-            check_rename(database.backend, migration, order[position + 1 :])
     validate_order(database.backend, order)
     if all(record == Record() for record in records.values()):
         warn_of_unrelated_list(database.backend, order)
+    if dry_run:
+        _check_first_renames(database, [migration for migration in order if not records[migration].finished])
     with database.postpone_reviews():
         reports = (_rehearse if dry_run else _run)(database, records, option)
     changes = {(migration.collection, migration.name): migration.change for migration in order}
@@ -53,12 +54,21 @@ def migrate_all(
     return reports
 
 
+def _check_first_renames(database: Connected, pending: list[Migration]) -> None:
+    """Check the first migration of each collection, since only that one would find the documents as they are stored."""
+    collections = [folded(migration.collection) for migration in pending]
+    for position in map(collections.index, dict.fromkeys(collections)):
+        check_rename(database.backend, pending[position], pending[position + 1 :])
+
+
 def _run(database: Connected, records: dict[Migration, Record], option: ProgressOption) -> list[MigrationReport]:
     order = list(records)
     reports = []
     for migration, record in records.items():
         if record.finished and not record.marks:
             continue
+        if not record.finished:
+            check_rename(database.backend, migration, order[order.index(migration) + 1 :])
         with Progress(option) as progress:
             runner = Runner(database, migration, progress, order)
             runner.run()

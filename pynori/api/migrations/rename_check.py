@@ -13,7 +13,7 @@ from pynori.api.backend import Backend
 from pynori.api.mapping import shapes
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.migrations.definitions import Migration
-from pynori.api.migrations.rename import Path, Rename, has_path
+from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 
@@ -57,7 +57,7 @@ def _final_name(rename: Rename, collection: str, later: Sequence[Migration]) -> 
     return path[-1] if path[:-1] == rename.new[:-1] else None
 
 
-def _is_stored(backend: Backend, collection: str, path: Path) -> bool:
+def _is_stored(backend: Backend, collection: str, path: tuple[str, ...]) -> bool:
     """Return whether any document has a field. A new database replays its migrations beside much later classes."""
     with backend.scan(None, collection, "", 0, None, False) as documents:
         return any(has_path(document, path) for document in documents)
