@@ -85,6 +85,15 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
         assert client.request("GET", f"/databases/{name}-again/{PHOTO}") == content
 
 
+@pytest.fixture
+def ctrl_c_interrupts() -> Iterator[None]:
+    """Handle SIGINT as at a terminal. A shell's background job inherits that it is ignored."""
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, previous_handler)
+
+
+@pytest.mark.usefixtures("ctrl_c_interrupts")
 @pytest.mark.parametrize("interruption", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_copy_does_not_look_complete(
     tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch, interruption: signal.Signals
