@@ -6,7 +6,7 @@ import gc
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -32,6 +32,20 @@ if sys.version_info < (3, 11, 8):
                 gc.enable()
 
     ast.parse = parse_undisturbed
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
+    """Collect the garbage of each file at its end.
+
+    Otherwise its finalizers would run at some moment of a later test, which may count or forbid warnings, and would
+    get a ResourceWarning for each socket that the file has left open.
+    """
+    try:
+        return (yield)
+    finally:
+        if nextitem is not None and nextitem.path != item.path:
+            gc.collect()
 
 
 @pytest.fixture(scope="session", autouse=True)
