@@ -58,7 +58,17 @@ def _check_first_renames(database: Connected, pending: list[Migration]) -> None:
     """Check the first migration of each collection, since only that one would find the documents as they are stored."""
     collections = [folded(migration.collection) for migration in pending]
     for position in map(collections.index, dict.fromkeys(collections)):
-        check_rename(database.backend, pending[position], pending[position + 1 :])
+        _check_unfinished_rename(database, pending[position], pending[position + 1 :])
+
+
+def _check_unfinished_rename(database: Connected, migration: Migration, later: list[Migration]) -> None:
+    """Call `check_rename`. Its refusal is void if another worker has finished the migration and gone on meanwhile."""
+    try:
+        check_rename(database.backend, migration, later)
+    except InvalidArgument:
+        stored = database.backend.read_latest(record_id(migration.collection, migration.name))
+        if not Record.of(stored).finished:
+            raise
 
 
 def _run(database: Connected, records: dict[Migration, Record], option: ProgressOption) -> list[MigrationReport]:
@@ -68,7 +78,7 @@ def _run(database: Connected, records: dict[Migration, Record], option: Progress
         if record.finished and not record.marks:
             continue
         if not record.finished:
-            check_rename(database.backend, migration, order[order.index(migration) + 1 :])
+            _check_unfinished_rename(database, migration, order[order.index(migration) + 1 :])
         with Progress(option) as progress:
             runner = Runner(database, migration, progress, order)
             runner.run()
@@ -87,7 +97,7 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
         return 0
     if not record.finished:
         check_collection(backend, migration)
-        check_rename(backend, migration, ())
+        _check_unfinished_rename(documents.database, migration, [])
     runner = Runner(documents.database, migration, Progress(False), documents=documents)
     runner.run()
     if runner.has_run and not runner.report.total_count:
