@@ -98,6 +98,13 @@ The Studio does this for every change.
 - GET and queries ignore the key. Within a `multi_get`, each write needs its own.
 - The audit log has a line for each repetition too.
 
+## Keeping to one cluster
+
+An address can pass to another cluster, which may have a database of the same name.
+`GET /topology?name=NAME&cluster=true` returns the id of a node's cluster as `ClusterId`. Send that id in the header
+`Pynori-Cluster`, and a node of any other cluster responds as if the database did not exist. `pynori.open` does so.
+Nodes of 0.3.0 tell no id, and ignore the header.
+
 ## Guarded batches
 
 `pynori.open` commits a [transaction](python-rules.md#transactions) as a batch whose first command is of the type

@@ -1,7 +1,9 @@
 """A changed name of a migration, a collection or a field neither repeats nor loses anything in silence."""
 
 import asyncio
+import json
 from dataclasses import dataclass
+from pathlib import Path
 from types import FunctionType
 from typing import Annotated
 
@@ -9,9 +11,11 @@ import pytest
 
 import pynori
 from pynori import Formerly, Migration, Rename, limits
+from pynori.api.migrations import calls
 from pynori.errors import InvalidArgument
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+FORWARDING = json.loads((Path(__file__).parent / "testdata/migration_forwarding.json").read_text())
 
 
 def double(row):
@@ -126,7 +130,7 @@ def test_the_name_of_a_renamed_collection_can_be_used_again(memory):
     rows = fill(memory, 5)
     with pytest.warns(UserWarning, match="'@migrations/@renamed/Rows/@to'"):
         assert rows.migrate(double) == 1
-    assert memory.get("@migrations/@renamed/Rows/@to") == {"To": "Archive"}
+    assert memory.get("@migrations/@renamed/Rows/@to") == FORWARDING
     memory.delete("@migrations/@renamed/Rows/@to")
     assert rows.migrate(tag) == 1
 
@@ -237,4 +241,22 @@ def test_a_rename_is_checked_against_the_results_of_earlier_migrations(memory):
     parent = Migration("entries", Log, Rename("lines", "entries"))
     with pytest.raises(InvalidArgument, match="does not read 'level'"):
         memory.migrate([parent, Migration("level", Log, Rename("entries.tier", "entries.level"))])
+    assert memory.get(key) == {"entries": [{"tier": "gold"}]}
+
+
+def test_a_rename_that_another_worker_has_finished_is_not_refused(memory, monkeypatch):
+    key = memory.collection("Logs").put({"lines": [{"tier": "gold"}]})
+    migrations = [
+        Migration("level", Log, Rename("entries.tier", "entries.level")),
+        Migration("entries", Log, Rename("lines", "entries")),
+    ]
+
+    def check_after_another_worker(*arguments):
+        monkeypatch.undo()
+        with pytest.warns(UserWarning, match="has changed nothing"):
+            memory.migrate(migrations)
+        calls.check_rename(*arguments)
+
+    monkeypatch.setattr(calls, "check_rename", check_after_another_worker)
+    assert memory.migrate(migrations) == []
     assert memory.get(key) == {"entries": [{"tier": "gold"}]}
