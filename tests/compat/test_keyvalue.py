@@ -23,7 +23,7 @@ FORMATS = range(1, FORMAT + 1)
 def test_files(form: int, tmp_path: Path) -> None:
     facts = json.loads((HERE / str(form) / "facts.json").read_text())
     with tarfile.open(HERE / str(form) / "files.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path)
 
     async def run() -> None:
         async with Alone(tmp_path / "kv") as node:
@@ -43,7 +43,7 @@ def test_files(form: int, tmp_path: Path) -> None:
 def test_the_namespaces_of_format_2(tmp_path: Path) -> None:
     facts = json.loads((HERE / "2" / "facts.json").read_text())["namespace"]
     with tarfile.open(HERE / "2" / "files.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path)
 
     async def run() -> None:
         async with Alone(tmp_path / "kv") as node:

@@ -13,7 +13,7 @@ from tests.compat.make_stores import GOLDEN, ITEMS, KEYS
 @pytest.mark.parametrize("name", KEYS)
 def test_the_golden_stores_open_and_go_on(tmp_path, name):
     with tarfile.open(GOLDEN) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path)
     assert check(tmp_path / name, KEYS[name]) == []
     with Env.open(tmp_path / name, key=KEYS[name]) as env, Stores(env) as stores:
         assert list(stores.scan(7)) == ITEMS and stores.get(8, b"last") == b""

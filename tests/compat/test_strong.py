@@ -29,5 +29,5 @@ def test_a_member_catches_up_from_stored_commits(tmp_path, version):
                 await database.submit(request_with_id())
 
     with tarfile.open(GOLDEN / f"{version}.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path)
     asyncio.run(catch_up())
