@@ -32,6 +32,7 @@ from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
 from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
+from pynori.runtime.scheduling import timeouts
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool, submit_alone
 from pynori.runtime.system.host import has_socket_sets
@@ -111,7 +112,7 @@ class _FiberSlots(threading.local):
 async def admit(order: WriteOrder) -> None:
     """Wait for cancelled writes before a write takes a thread or a fiber, which they may need. Raises Overloaded."""
     try:
-        async with asyncio.timeout(order.timeout_ms / 1_000):
+        async with timeouts.timeout(order.timeout_ms / 1_000):
             await wait_for_calls(order)
     except TimeoutError:
         raise Overloaded(STILL_RUNS) from None

@@ -25,6 +25,7 @@ from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import LockRequest, LockResponse
 from pynori.rpc.names import fencing_token
 from pynori.rpc.status import RpcError
+from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.rand import SystemRand
 
 _LEAVE_S = 1.0  # for which a waiter that has failed or was cancelled tries to give up its place
@@ -103,7 +104,7 @@ class QueuedLock:
         """Return the token if the waiter's turn comes in time, and 0 if it must ask again."""
         slots = self._router.lock_slots
         with suppress(TimeoutError):
-            async with asyncio.timeout(until - now()):
+            async with timeouts.timeout(until - now()):
                 if not self._has_slot:
                     must_wait = slots.locked()
                     if must_wait:
@@ -173,7 +174,7 @@ class PolledLock:
         """Wait until the lock's key is deleted or has expired, for at most `timeout_s`."""
         key = self._claim.key
         with suppress(TimeoutError, HistoryGone):
-            async with asyncio.timeout(timeout_s), AsyncWatch(self._router, messages.WatchRequest(key)) as watch:
+            async with timeouts.timeout(timeout_s), AsyncWatch(self._router, messages.WatchRequest(key)) as watch:
                 attempts = Attempts(self._router.timeout_s, is_write=False)
                 current = await self._router.call(methods.GET, messages.GetRequest(key), key, attempts)
                 if current.version is not None:

@@ -30,6 +30,7 @@ from pynori.rpc.schema import Method, Request, Response
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.rand import SystemRand
 
 DOUBTFUL_ROLES = ("suspect", "failed")
@@ -308,7 +309,7 @@ async def _first_response(
     """Start a streaming call, and return the stream and its first response. A failure closes the stream."""
     stream = first = None
     try:
-        async with asyncio.timeout(timeout_s):
+        async with timeouts.timeout(timeout_s):
             stream = await node.channel.open(method)
             stream.send(request, is_last=True)
             first = await stream.receive()

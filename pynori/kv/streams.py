@@ -19,6 +19,7 @@ from pynori.rpc import methods
 from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import ListRequest, ScanRequest, WatchNamespaceRequest, WatchRequest, WatchResponse
 from pynori.rpc.status import RpcError
+from pynori.runtime.scheduling import timeouts
 
 
 def scan_request(prefix: Data, start_after: Data, limit: int | None, keys_only: bool, stale: bool) -> ScanRequest:
@@ -129,9 +130,8 @@ class AsyncWatch:
 
     async def next(self, timeout: float | None = None) -> Event | None:
         """The next event; None after `timeout` seconds, or when the watch is closed."""
-        limit = asyncio.timeout(timeout)
         try:
-            async with limit:
+            async with timeouts.timeout(timeout) as limit:
                 return await anext(self, None)
         except TimeoutError:
             if limit.expired():

@@ -30,6 +30,7 @@ from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.net.address import UPGRADE as UPGRADE
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls, dial
+from pynori.runtime.scheduling import timeouts
 
 PATH = "/cluster/channel"
 KEEP_ALIVE = 0
@@ -276,7 +277,7 @@ async def connect(
     except (ConnectionError, ValueError) as error:
         raise ChannelClosed(str(error)) from None
     try:
-        async with asyncio.timeout_at(deadline):
+        async with timeouts.timeout_at(deadline):
             return await opening.opened
     except TimeoutError:
         transport.abort()

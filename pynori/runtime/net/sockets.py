@@ -23,6 +23,7 @@ from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
 from pynori.runtime.net.tls import Handshake, Handshakes
+from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.host import defer_accepts, port_owner
 
 if TYPE_CHECKING:
@@ -167,7 +168,7 @@ async def dial(
     Raises: ConnectionError, after `timeout_ms` at the latest.
     """
     try:
-        async with asyncio.timeout(timeout_ms / 1_000):
+        async with timeouts.timeout(timeout_ms / 1_000):
             if address.is_secure:
                 return await _dial_secure(address, make, tls or _system_tls())
             return await asyncio.get_running_loop().create_connection(make, address.host, address.port)

@@ -1,0 +1,39 @@
+"""Timeouts in a task that has been asked to cancel before, which Python 3.11.2 gets wrong."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from pynori.runtime.scheduling import timeouts
+
+SOON = [lambda: timeouts.timeout(0), lambda: timeouts.timeout_at(0)]
+
+
+async def survive_a_cancellation():
+    asyncio.current_task().cancel()
+    with contextlib.suppress(asyncio.CancelledError):
+        await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize("soon", SOON)
+def test_an_earlier_cancellation_does_not_turn_a_timeout_into_another(soon):
+    async def clean_up():
+        await survive_a_cancellation()
+        async with soon():
+            await asyncio.Event().wait()
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(clean_up())
+
+
+@pytest.mark.parametrize("soon", SOON)
+def test_a_cancellation_at_the_moment_of_the_timeout_is_kept(soon):
+    async def clean_up():
+        await survive_a_cancellation()
+        async with soon():
+            asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
+            await asyncio.Event().wait()
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(clean_up())
