@@ -18,8 +18,8 @@ from pynori.errors import InvalidArgument
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX
 from pynori.runtime.system.host import sync_file
 
-# No lookahead here: before Python 3.11.5, one that fails in a possessive repetition moves the position.
-_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:[^-]++|-[^-])*+)-----END \1-----")
+# The group repeats atomically, since Python before 3.11.5 matches possessive groups wrongly.
+_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?>(?:[^-]++|-(?!-))*))-----END \1-----")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
