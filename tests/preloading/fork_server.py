@@ -76,6 +76,8 @@ def run_program(request: dict[str, Any], streams: list[int]) -> None:
     for standard_stream, stream in enumerate(streams):
         os.dup2(stream, standard_stream)
         os.close(stream)
+    # The former object has noted that a socket cannot seek.
+    sys.stdin = os.fdopen(0, encoding=sys.stdin.encoding, errors=sys.stdin.errors, closefd=False)
     os.chdir(request["directory"])
     os.environ.clear()
     os.environ.update(request["environment"])

@@ -25,7 +25,7 @@ from tests.preloading.fork_server import MESSAGE_BYTES_MAX
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = [sys.executable, "-m", "pynori"]
-FORK_SERVER_COUNT = 3  # the nodes of a cluster must not share a hash seed, or their sets would have one order
+FORK_SERVER_COUNT = 5  # each has its own hash seed, so that the order of sets varies between nodes and between starts
 PR_SET_CHILD_SUBREAPER = 36
 IMITATED_ARGUMENTS = {"stdin", "stdout", "stderr", "cwd", "env", "bufsize", "text", "encoding", "errors"}
 # Nothing reads the variables with these prefixes before the program's `main` begins.
@@ -99,7 +99,11 @@ class ForkServers:
             turn = next(self._turns)
             if turn not in self._servers:
                 self._servers[turn] = ForkServer(self._environment)
-            return self._servers[turn].fork(request, streams)
+            try:
+                return self._servers[turn].fork(request, streams)
+            except BaseException:
+                self._servers.pop(turn).close()  # its next response could be that of this request
+                raise
 
     def close(self) -> None:
         for server in self._servers.values():
