@@ -49,3 +49,8 @@ def test_a_copy_without_sources_is_refused(tmp_path: Path) -> None:
     done = run(sys.executable, "setup.py", "build_ext", directory=tmp_path)
     assert done.returncode != 0
     assert "no Cython sources" in done.stderr
+
+
+def test_a_spawned_worker_of_cython_does_not_start_another_build() -> None:
+    done = run(sys.executable, "-c", "import runpy; runpy.run_path('setup.py', run_name='__mp_main__')")
+    assert (done.returncode, done.stderr) == (0, "")
