@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 IS_LINUX: Final[bool] = sys.platform == "linux" and os.environ.get("PYNORI_VARIANT") != "posix"
 IS_MACOS: Final[bool] = sys.platform == "darwin"
+FOLDS_FILE_NAMES: Final[bool] = IS_MACOS  # whether names that differ in case or Unicode normalization are one file
 
 
 @functools.cache
@@ -415,9 +416,10 @@ def count_descriptors() -> int:
 
 def raise_open_files_max() -> None:
     """Raise the soft limit of open files as far as the system allows."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    highest = max(soft, min(hard, _MACOS_OPEN_MAX)) if IS_MACOS else hard
     with contextlib.suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _MACOS_OPEN_MAX) if IS_MACOS else hard, hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
 
 
 def descriptor_of(process_id: int, *targets: str) -> Path | None:

@@ -8,6 +8,7 @@ closed database, to decide whether its files can be removed without losing write
 from __future__ import annotations
 
 import asyncio
+import unicodedata
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -19,11 +20,12 @@ from pynori.cluster.model import change_vectors, sharding, strong
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
+from pynori.errors import AlreadyExists, DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.reporting import log
+from pynori.runtime.system import host
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
@@ -33,6 +35,10 @@ from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
+
+
+def _fold_file_name(name: str) -> str:
+    return unicodedata.normalize("NFD", unicodedata.normalize("NFD", name).casefold())
 
 
 class DatabaseFiles:
@@ -71,6 +77,15 @@ class DatabaseFiles:
     def exist(self, name: str) -> bool:
         path = self.path(name)
         return path is not None and path.exists()
+
+    def refuse_shared_folder(self, name: str) -> None:
+        """Raise AlreadyExists if a new database would get the folder of another, as `Masse` and `Maße` do on macOS."""
+        if not host.FOLDS_FILE_NAMES or self._directory is None:
+            return
+        folder_names = (folder.name for folder in self._directory.iterdir())
+        for other in map(sharding.plain_name, (*self._state.records.names(), *folder_names)):
+            if _fold_file_name(other) == _fold_file_name(name) and other.lower() != name.lower():
+                raise AlreadyExists(f"'{name}' would share its folder with the database '{other}'. Use another name.")
 
     async def open(self, name: str, may_make: bool = False) -> Database:
         """Open the files of a database. If `may_make` is set, the database is new, and missing files are created.
