@@ -11,6 +11,7 @@ import os
 import runpy
 import socket
 import sys
+import threading
 from typing import Any
 
 MESSAGE_BYTES_MAX = 100_000
@@ -78,6 +79,7 @@ def run_program(request: dict[str, Any], streams: list[int]) -> None:
         os.close(stream)
     # The former object has noted that a socket cannot seek.
     sys.stdin = os.fdopen(0, encoding=sys.stdin.encoding, errors=sys.stdin.errors, closefd=False)
+    threading.main_thread()._set_native_id()  # older Pythons keep the parent's after a fork
     os.chdir(request["directory"])
     os.environ.clear()
     os.environ.update(request["environment"])
