@@ -228,7 +228,7 @@ class Detector:
             if len(self._owners) > OWNERS_MAX:
                 self._owners = {}
             # An object without weak references is kept, so that no other one gets its id.
-            reference = weakref.ref(owner) if hasattr(type(owner), "__weakref__") else lambda: owner
+            reference = weakref.ref(owner) if type(owner).__weakrefoffset__ else lambda: owner
             accesses = {}
             self._owners[id(owner)] = reference, accesses
         return accesses
