@@ -46,6 +46,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     finally:
         if nextitem is not None and nextitem.path != item.path:
             gc.collect()
+            gc.freeze()  # or each collection would scan what all earlier files have kept, which takes seconds
 
 
 @pytest.fixture(scope="session", autouse=True)
