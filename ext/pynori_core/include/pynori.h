@@ -27,6 +27,11 @@
 
 #ifdef PYNORI_IMPLEMENTATION
 #define PY_SSIZE_T_CLEAN
+#ifndef Py_PYTHON_H
+/* Python.h defines these. A system header that came first has given them values, which from Python 3.15 on differ. */
+#undef _POSIX_C_SOURCE
+#undef _XOPEN_SOURCE
+#endif
 #include <Python.h>
 #endif
 
