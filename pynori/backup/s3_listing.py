@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import ssl
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.error import HTTPError
@@ -19,6 +18,7 @@ from xml.etree import ElementTree
 from pynori import limits
 from pynori.backup.destinations_base import Entry
 from pynori.runtime.net.address import host_and_path
+from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import SystemClock
@@ -55,7 +55,7 @@ class Listing:
 
     def _get_patiently(self, query: dict[str, str]) -> bytes:
         """Return the body of one page of the listing. After a status of 500 or more, retry with backoff."""
-        tls = ssl.create_default_context()
+        tls = create_client_context()
         if self.authorities:
             tls.load_verify_locations(cadata=self.authorities.decode("ascii", "ignore"))
         opener = build_opener(HTTPSHandler(context=tls), _NoRedirects)

@@ -146,13 +146,14 @@ def _mysql_tls(options: dict[str, str]) -> dict[str, Any]:
     """Return PyMySQL's arguments for TLS. Without any it prefers TLS, and with a context it requires TLS."""
     import ssl
 
+    from pynori.runtime.net.client_context import create_client_context
+
     mode = options.get("sslmode", "verify-ca" if "sslrootcert" in options else "prefer")
     if mode == "disable":
         return {"ssl_disabled": True}
     if mode in ("allow", "prefer") and "sslcert" not in options:
         return {}
-    context = ssl.create_default_context(cafile=options.get("sslrootcert"))
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates that MySQL generates would fail
+    context = create_client_context(options.get("sslrootcert"))
     context.check_hostname = mode == "verify-full"
     if not mode.startswith("verify"):
         context.verify_mode = ssl.CERT_NONE

@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, urlencode
 from pynori import limits
 from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.folders import Folders
+from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.time.clock import SystemClock
 
@@ -220,7 +221,7 @@ def _tls_context(options: dict[str, str], folders: Folders) -> ssl.SSLContext:
     """Return a context that verifies the broker's certificate and name. Raises: InvalidArgument."""
     files = {name: folders.allowed(options[name]) for name in TLS_FILES if name in options}
     try:
-        context = ssl.create_default_context(cafile=files.get("cacertfile"))
+        context = create_client_context(files.get("cacertfile"))
         if "certfile" in files:
             context.load_cert_chain(files["certfile"], files.get("keyfile"), options.get("password", ""))
     except OSError as error:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
+from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.net.tls import Handshake, Handshakes
 from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.host import defer_accepts, port_owner
@@ -213,7 +214,7 @@ class _NodeCheck(asyncio.Protocol):
 
 @cache
 def _system_tls() -> ClientTls:
-    return ClientTls(ssl.create_default_context())
+    return ClientTls(create_client_context())
 
 
 def dial_blocking(address: Address, timeout_ms: int, tls: ClientTls | None = None) -> socket.socket:
@@ -258,8 +259,9 @@ def post_to_service(
     request = Request(url, json, {"Content-Type": "application/json"})
     if key is not None:
         request.add_unredirected_header("Authorization", f"Bearer {key}")
+    context = create_client_context() if request.type == "https" else None
     try:
-        with urlopen(request, timeout=timeout_ms / 1_000) as response:
+        with urlopen(request, timeout=timeout_ms / 1_000, context=context) as response:
             return response.status, response.read(size_bytes_max), ""
     except HTTPError as refusal:
         with refusal:
