@@ -130,6 +130,8 @@ def moment_of(value: Any) -> datetime | None:
     """Parse an ISO 8601 string as queries do, in UTC unless it has a time zone. Return None for any other value."""
     if not (isinstance(value, str) and value[4:5] == value[7:8] == "-"):
         return None
+    if value[11:13] == "24":  # Python accepts this hour from 3.14 on, and queries do not.
+        return None
     try:
         moment = Builtin.DATETIME.fromisoformat(value)
     except ValueError:

@@ -74,6 +74,8 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
 
 def ticks_of_due_date(text: str) -> int | None:
     """Parse a date into ticks. Return None if the text is not a date."""
+    if text[11:13] == "24":  # Python accepts this hour from 3.14 on, and all nodes must agree.
+        return None
     try:
         moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
     except ValueError:
