@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pynori.http.core.compression import gzip_functions
 from pynori.runtime.system.borrowed import WORKING_VERSIONS, find_addresses
 
 ROOT = Path(__file__).parents[2]
@@ -74,3 +75,9 @@ def test_the_recommended_versions_are_the_tested_ones() -> None:
     constraints = (ROOT / "ci/constraints.txt").read_text().splitlines()
     for package, working in WORKING_VERSIONS.items():
         assert f"{package}=={working}" in constraints
+
+
+def test_the_transport_leaves_gzip_to_python_if_the_library_has_other_structures(monkeypatch):
+    assert gzip_functions()
+    monkeypatch.setattr("isal.ISAL_MAJOR_VERSION", 3)
+    assert gzip_functions() == ()

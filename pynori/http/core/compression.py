@@ -20,6 +20,7 @@ from pynori.runtime.files.zstd import zstd
 from pynori.runtime.system.borrowed import find_addresses
 
 LEVEL = 1
+_ISAL_MAJOR_VERSION = 2  # The transport declares the structures of this version.
 FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest
 # Up to this size, zstd's level 1 has a hash table of 128 KB, which is no longer in the processor's cache when the next
 # body comes, and takes matches of 5 bytes. A smaller table and longer matches save a quarter of the time.
@@ -101,7 +102,10 @@ def zstd_functions() -> tuple[int, ...]:
 
 def gzip_functions() -> tuple[int, ...]:
     """Return the addresses by which the transport compresses with gzip, or nothing."""
-    return _exported(_zlib(), ISAL_EXPORTS)
+    module = _zlib()
+    if getattr(sys.modules.get("isal"), "ISAL_MAJOR_VERSION", None) != _ISAL_MAJOR_VERSION:
+        return ()
+    return _exported(module, ISAL_EXPORTS)
 
 
 def _exported(module: ModuleType | None, names: tuple[str, ...]) -> tuple[int, ...]:

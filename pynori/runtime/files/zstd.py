@@ -3,7 +3,13 @@
 import sys
 
 if sys.version_info >= (3, 14):
-    from compression import zstd
+    try:
+        from compression import zstd
+    except ImportError as error:
+        raise ImportError(
+            "Pynori needs compression.zstd, and this Python was built without it. "
+            "Install libzstd (Debian: libzstd-dev; Homebrew: zstd), and then build Python again."
+        ) from error
 else:
     from backports import zstd
 
