@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 from pynori_core.base import Busy, Closed
 from pynori_core.documents import Batch, DocumentStore, DocumentStream
-from pynori_core.tools import Compaction, check, exchange
+from pynori_core.tools import Compaction, check
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.space import SpaceReport
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.files.replacement import replace_files
 
 BODIES = [
     b'{"text":"' + bytes(random.Random(seed).choices(b"abcdefghij ", k=880)) + b'","@metadata":{"@collection":"C"}}'
@@ -199,7 +200,8 @@ def test_new_files_equal_the_old_ones(tmp_path: Path, seed: int) -> None:
     compaction.close()
     database.close()
     assert check(str(tmp_path / ".new")) == []
-    exchange(str(tmp_path / "db"), str(tmp_path / ".new"))
+    old_size = (tmp_path / "db" / "data.pynori").stat().st_size
+    replace_files(tmp_path / "db", tmp_path / ".new")
     store = DocumentStore.open(str(tmp_path / "db"), "A")
     assert store.database_id == bytes(range(16))
     assert items(store) == expected
@@ -211,7 +213,7 @@ def test_new_files_equal_the_old_ones(tmp_path: Path, seed: int) -> None:
     writer.close()
     store.close()
     assert check(str(tmp_path / "db")) == []
-    assert (tmp_path / "db" / "data.pynori").stat().st_size < (tmp_path / ".new" / "data.pynori").stat().st_size
+    assert (tmp_path / "db" / "data.pynori").stat().st_size < old_size
 
 
 def test_a_canceled_compaction_leaves_the_database(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """Starts `python -m pynori` as a fork of a process that has imported it already.
 
-The suite starts that program well over a thousand times, and its imports take one to two seconds each time. The fork is
+The suite starts that program many hundreds of times, and its imports take one to two seconds each time. The fork is
 an ordinary child of the test's process, with the streams and the directory that the test has asked for. Whatever
 a fork could not imitate starts a new interpreter: other programs, other arguments of `Popen`, or a changed variable
 that the interpreter or an import may read.

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import socket
 import subprocess
 from pathlib import Path
 
@@ -50,3 +51,20 @@ def test_what_a_fork_cannot_imitate_starts_a_new_interpreter(servers, tmp_path):
     assert not servers.can_imitate(PROGRAM, {"start_new_session": True})
     assert not servers.can_imitate(PROGRAM, {"cwd": tmp_path})
     assert not servers.can_imitate([PROGRAM[0], "-c", "import pynori"], {})
+
+
+def test_an_interrupted_fork_server_is_replaced(monkeypatch, tmp_path):
+    """Otherwise the next run would get the process of the interrupted one."""
+    send_request = socket.send_fds
+
+    def send_and_interrupt(*arguments):
+        send_request(*arguments)
+        raise InterruptedError
+
+    monkeypatch.setattr("tests.preloading.popen.FORK_SERVER_COUNT", 1)
+    with contextlib.closing(ForkServers()) as servers, forking_from(servers):
+        with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+            patch.setattr(socket, "send_fds", send_and_interrupt)
+            outcome(subprocess.Popen, ["version"], tmp_path)
+        _, exit_code = outcome(subprocess.Popen, ["check", "missing"], tmp_path)
+    assert exit_code == 2

@@ -2,12 +2,22 @@
 
 import asyncio
 import contextlib
+import socket
 
 import pytest
 
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.sockets import dial
 from pynori.runtime.scheduling import timeouts
 
 SOON = [lambda: timeouts.timeout(0), lambda: timeouts.timeout_at(0)]
+
+
+@pytest.fixture(autouse=True, params=["as installed", "corrected"])
+def correction(request, monkeypatch):
+    """Run the correction on newer Pythons too."""
+    if request.param == "corrected":
+        monkeypatch.setattr(timeouts, "_NEEDS_CORRECTION", True)
 
 
 async def survive_a_cancellation():
@@ -37,3 +47,12 @@ def test_a_cancellation_at_the_moment_of_the_timeout_is_kept(soon):
 
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(clean_up())
+
+
+def test_a_client_that_cleans_up_learns_that_its_server_is_silent():
+    async def clean_up(port):
+        await survive_a_cancellation()
+        await dial(Address("https", "127.0.0.1", port), asyncio.Protocol, 10)
+
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(ConnectionError):
+        asyncio.run(clean_up(silent.getsockname()[1]))
