@@ -98,6 +98,18 @@ def test_only_the_runtime_imports_time_and_randomness() -> None:
     assert not violations, "\n".join(violations)
 
 
+def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
+    """These methods of `Path` hide errors in newer Pythons, so `runtime/files/filesystem.py` takes their place."""
+    package = ROOT / "pynori"
+    # These read only a drill's files or the reports of the kernel, or call a query's `exists`.
+    exempt = [package / name for name in ("drill", "runtime/system/host.py", "api/querying")]
+    sources = [path for path in tracked_files(".py") if path.is_relative_to(package)]
+    paths = [path for path in sources if not any(map(path.is_relative_to, exempt))]
+    lenient_call = re.compile(r"\.(exists|is_dir|is_file|is_symlink)\(\)|(?<!filesystem)\.r?glob\(")
+    violations = matching_lines(lenient_call, paths)
+    assert not violations, "\n".join(violations)
+
+
 def test_the_manual_uses_standard_words() -> None:
     """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
     pages = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]

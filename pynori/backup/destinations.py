@@ -16,6 +16,8 @@ from typing import BinaryIO, cast
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Destination, Entry, Sink, checked_name
 from pynori.backup.destinations_s3 import BUCKET_PREFIX, Bucket, settings_at
 from pynori.errors import DiskFull, InvalidArgument, StorageFailed
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import stored_spelling
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system.host import sync_file
 
@@ -49,11 +51,11 @@ class Folder(Destination):
     def list(self, folder: str = "") -> list[Entry]:
         path, entries = self.path / checked_name(folder), []
         with _failures("list", path):
-            for each in path.iterdir() if path.exists() else ():
+            for each in path.iterdir() if filesystem.exists(path) else ():
                 with contextlib.suppress(FileNotFoundError):  # somebody has just deleted it
-                    if each.is_dir():
+                    if filesystem.is_dir(each):
                         entries.append(Entry(each.name, True))
-                    elif each.is_file() and not each.name.endswith(UNFINISHED_SUFFIX):
+                    elif filesystem.is_file(each) and not each.name.endswith(UNFINISHED_SUFFIX):
                         entries.append(Entry(each.name, False, each.stat().st_size))
         return sorted(entries)
 
@@ -94,8 +96,15 @@ class Folder(Destination):
                 path.parent.rmdir()
 
     def delete_unfinished(self, folder: str) -> None:
-        for each in (self.path / checked_name(folder)).glob(f"*{UNFINISHED_SUFFIX}"):
+        for each in filesystem.glob(self.path / checked_name(folder), f"*{UNFINISHED_SUFFIX}"):
             self.delete(str(each.relative_to(self.path)))
+
+    def claim_folder(self, name: str) -> bool:
+        """Create a folder if it is missing. Return False if its name leads into one that is spelled otherwise."""
+        path = self.path / checked_name(name)
+        with _failures("write", path):
+            _make_folder(path)
+            return stored_spelling(path.parent, path.name) == path.name
 
     def _unfinished_name(self, name: str) -> str:
         """Return the name that a file has while it is written."""
@@ -103,7 +112,7 @@ class Folder(Destination):
 
 
 def _make_folder(path: Path) -> None:
-    if not path.is_dir():
+    if not filesystem.is_dir(path):
         _make_folder(path.parent)
         path.mkdir(exist_ok=True)
         sync_directory(path.parent)

@@ -25,6 +25,7 @@ from pynori import limits
 from pynori.backup.source import Source
 from pynori.errors import Corrupt
 from pynori.indexes.folders import BESIDE, IndexFolders
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.system.host import sync_file
@@ -40,7 +41,7 @@ def image_pieces(source: Source) -> Generator[bytes, None, None]:
         with _temporary_folder_in(index.parent) as copy:
             if not _copied(source, index, copy):
                 continue
-            for path in sorted(copy.glob("*/*")):
+            for path in sorted(filesystem.glob(copy, "*/*")):
                 with path.open("rb") as file:
                     while data := file.read(limits.BACKUP_PIECE_SIZE_BYTES):
                         yield bytes(path.relative_to(copy)) + b"\0" + data
@@ -75,7 +76,7 @@ def _copied(source: Source, index: Path, target: Path) -> bool:
 
 def _copy(index: Path, target: Path) -> None:
     for folder in (index, *(index.with_name(index.name + suffix) for suffix in BESIDE)):
-        if folder.exists():
+        if filesystem.exists(folder):
             shutil.copytree(folder, target / folder.name, ignore=shutil.ignore_patterns("lock", ".*"))
 
 
@@ -92,7 +93,7 @@ def write_piece(directory: Path, piece: bytes) -> None:
 
 def adopt_images(directory: Path, database_id: str, key: Key | None) -> None:
     """Sync the restored files of the indexes, and mark them as belonging to the new database."""
-    for path in directory.glob("*/*"):
+    for path in filesystem.glob(directory, "*/*"):
         with path.open("rb") as file:
             sync_file(file.fileno())
         sync_directory(path.parent)

@@ -8,6 +8,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end, show
+from pynori.runtime.files import filesystem
 
 
 @click.command
@@ -21,7 +22,7 @@ def command(folder: Path) -> None:
     from pynori.server.security.audit import FILES, verify
 
     try:
-        files = sorted(folder.glob(FILES)) or sorted((folder / AUDIT).glob(FILES))
+        files = sorted(filesystem.glob(folder, FILES)) or sorted(filesystem.glob(folder / AUDIT, FILES))
         problems = list(verify(files))
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename} cannot be read: {error.strerror}")

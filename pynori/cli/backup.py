@@ -18,6 +18,7 @@ from pynori.cli.named_database import database_at, ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import show
 from pynori.client.http import database_path
+from pynori.runtime.files.folder_names import resolve
 from pynori.security.keys import key_in
 
 
@@ -57,7 +58,7 @@ def _back_up_folder(folder: str, order: BackupOrder) -> str:
     from pynori.embed.joined import Joined
     from pynori.embed.store import data_directory_of
 
-    if (data := data_directory_of(Path(folder).resolve())) and (key := key_of(data / "System")):
+    if (data := data_directory_of(resolve(folder))) and (key := key_of(data / "System")):
         order = replace(order, state_key=key.text())
     with database_at(folder) as database:
         assert isinstance(database.backend, Held | Joined)

@@ -16,6 +16,7 @@ from pynori.cli.nodes import NODE_AS_TAG, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import ServerNotReachable, with_query
+from pynori.runtime.files import filesystem
 from pynori.runtime.system import thread_report
 from pynori.runtime.system.host import descriptor_of
 from pynori.runtime.time.clock import SystemClock
@@ -39,7 +40,7 @@ def command(url: str, node: str | None, data_dir: Path | None, output: Path | No
     code is then 8.
     """
     output = output or Path(f"pynori-{SystemClock().now():%Y%m%d-%H%M%S}.zip")
-    if output.exists():
+    if filesystem.exists(output):
         end(exit_codes.CONFLICT, f"{output} already exists")
     files = {} if data_dir is None else _local_files(data_dir)
     content = io.BytesIO()
@@ -67,7 +68,7 @@ def command(url: str, node: str | None, data_dir: Path | None, output: Path | No
 
 def _local_files(folder: Path) -> dict[str, bytes]:
     listing = []
-    for path in sorted(folder.rglob("*")):
+    for path in sorted(filesystem.glob(folder, "**/*")):
         with contextlib.suppress(OSError):  # the server has removed it meanwhile
             listing.append(f"{path.stat().st_size:>15} {path.relative_to(folder)}\n")
     files = {"local/files.txt": "".join(listing).encode(errors="replace")}

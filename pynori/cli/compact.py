@@ -15,7 +15,10 @@ from pynori.cli.files import DIRECTORY, environments, using
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say
 from pynori.errors import DatabaseInUse
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.net.local_sockets import FileLock
+from pynori.runtime.system.host import disk_usage
 
 if TYPE_CHECKING:
     from pynori.security.keys import Key
@@ -39,13 +42,13 @@ def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
     A folder of `pynori.open` also loses its expired documents, and the tombstones that no index or subscription needs,
     except for the newest 1,000.
     """
-    found = environments(directory.resolve())
+    found = environments(resolve(directory))
     for database in found:
         if database.parent.name == "Indexes" and database.parent.parent in found:
             continue
-        if database.name == "System" and (database.parent / "PYNORI").exists():
+        if database.name == "System" and filesystem.exists(database.parent / "PYNORI"):
             continue
-        given = directory.absolute() / database.relative_to(directory.resolve())
+        given = directory.absolute() / database.relative_to(resolve(directory))
         if dry_run:
             _preview(given, keep_tombstones)
             continue
@@ -62,7 +65,7 @@ def _may_purge(directory: Path) -> bool:
 
     from pynori.embed.purging import belongs_to_server
 
-    resolved = directory.resolve()
+    resolved = resolve(directory)
     with closing(DocumentStore.open(str(resolved), "A", key=key_of(resolved))) as store:
         return not belongs_to_server(store, (directory, resolved))
 
@@ -71,10 +74,10 @@ def _preview(given: Path, keep_tombstones: bool) -> None:
     """Open a database as its compaction would, and say what that needs."""
     from pynori.server.databases.compaction import size_bytes
 
-    directory = given.resolve()
+    directory = resolve(given)
     with using(directory):
         purges = _may_purge(given) and not keep_tombstones
-        size, free = size_bytes(directory), shutil.disk_usage(directory).free
+        size, free = size_bytes(directory), disk_usage(directory).free
     purge = f", and purge unneeded tombstones but the newest {limits.COMPACT_TOMBSTONES_KEPT:,}" if purges else ""
     show_dry_run(f"rewrite {directory}, which has {size:,} bytes{purge}. Its disk has {free:,} bytes free")
 
@@ -93,7 +96,7 @@ def compact_and_purge(given: Path, keep_tombstones: bool = False) -> tuple[int, 
     from pynori.runtime.files.replacement import finish_replacement, replace_files
     from pynori.server.databases.compaction import size_bytes
 
-    directory = given.resolve()
+    directory = resolve(given)
     finish_replacement(directory)
     key = key_of(directory)
     with ExitStack() as cleanup:
@@ -106,7 +109,7 @@ def compact_and_purge(given: Path, keep_tombstones: bool = False) -> tuple[int, 
         first_copy = directory.with_name(f".purging-{directory.name}")
         target = directory.with_name(f".compacting-{directory.name}")
         for temporary in (first_copy, target):
-            if temporary.exists():
+            if filesystem.exists(temporary):
                 shutil.rmtree(temporary)
             cleanup.callback(shutil.rmtree, temporary, ignore_errors=True)
         before = size_bytes(directory)

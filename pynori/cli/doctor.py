@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -17,7 +16,7 @@ from pynori.cli.columns import size
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.config import Settings
 from pynori.runtime.system import machine, resources
-from pynori.runtime.system.host import clock_error_ms, file_system, raise_open_files_max
+from pynori.runtime.system.host import clock_error_ms, disk_usage, file_system, raise_open_files_max
 
 GIB = 1_024 * limits.MIB
 OPEN_FILES_MIN = 8_192  # for 256 loaded databases with a few indexes each, and their clients
@@ -49,7 +48,7 @@ def command(data_dir: Path, seconds: float, syncs_min: int, as_json: bool) -> No
     finds a problem.
     """
     folder = data_dir.resolve()
-    while not os.path.exists(folder):  # `Path.exists` raises below a folder that may not be read
+    while not os.path.exists(folder):  # `filesystem.exists` raises below a folder that may not be read
         folder = folder.parent
     findings = [*_of_disk(folder, seconds, syncs_min), *_of_resources(), _of_clock()]
     if as_json:
@@ -66,7 +65,7 @@ def command(data_dir: Path, seconds: float, syncs_min: int, as_json: bool) -> No
 
 def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
     yield _of_file_system(folder)
-    usage = shutil.disk_usage(folder)
+    usage = disk_usage(folder)
     percent = 100 * usage.free / max(1, usage.total)
     measured = f"{size(usage.free)} of {size(usage.total)} ({percent:.0f} %)"
     if percent < limits.DISK_FREE_WARN_PERCENT or usage.free < 2 * limits.DISK_FREE_REFUSE_BYTES:

@@ -17,6 +17,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.errors import PynoriError
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import PUT_ASIDE
 from pynori.runtime.system.host import sync_file
 
@@ -25,19 +26,19 @@ DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=F
 
 def environments(directory: Path) -> list[Path]:
     """All environments of a data directory. Of another folder: itself, and those of indexes below it."""
-    if not (directory / "PYNORI").exists():
+    if not filesystem.exists(directory / "PYNORI"):
         return [directory, *environments_within(directory)]
     databases = directory / "Databases"
-    found = [directory / "System"] if (directory / "System").is_dir() else []
-    for path in sorted(databases.iterdir()) if databases.is_dir() else []:
-        if path.is_dir() and not path.name.startswith(".") and not PUT_ASIDE.fullmatch(path.name):
+    found = [directory / "System"] if filesystem.is_dir(directory / "System") else []
+    for path in sorted(databases.iterdir()) if filesystem.is_dir(databases) else []:
+        if filesystem.is_dir(path) and not path.name.startswith(".") and not PUT_ASIDE.fullmatch(path.name):
             found += [path, *environments_within(path)]
     return found
 
 
 def environments_within(directory: Path) -> list[Path]:
     """The environments below a folder. A name with a dot in front marks one that is half made or half deleted."""
-    found = (path.parent for path in directory.glob("*/**/data.pynori"))
+    found = (path.parent for path in filesystem.glob(directory, "*/**/data.pynori"))
     return sorted(path for path in found if not any(part.startswith(".") for part in path.relative_to(directory).parts))
 
 
@@ -67,7 +68,7 @@ def using(path: Path) -> Iterator[None]:
 
     require_owner(path)
     try:
-        if path.is_dir():
+        if filesystem.is_dir(path):
             from pynori.runtime.files.replacement import finish_replacement
 
             finish_replacement(path)
@@ -81,7 +82,7 @@ def using(path: Path) -> Iterator[None]:
 @contextmanager
 def whole_file(path: Path) -> Iterator[BinaryIO]:
     """A file to write. It gets its name at the end, and a failure leaves nothing of it behind."""
-    if path.exists() and not path.is_file():  # a pipe or a device, which must not be replaced
+    if filesystem.exists(path) and not filesystem.is_file(path):  # a pipe or a device, which must not be replaced
         with path.open("wb") as file:
             yield file
         return

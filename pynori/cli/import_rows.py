@@ -40,6 +40,7 @@ from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
 from pynori.importer.target import DatabaseFacts, Refused, Target, blames_document
+from pynori.runtime.files import filesystem
 from pynori.security.sealed import is_sealed
 
 __all__ = ["BrokenFile", "ImportRun", "Row", "State", "command", "detect_form", "id_prefix", "read_rows"]
@@ -135,7 +136,7 @@ def command(
 
 
 def _is_sqlite(file: Path) -> bool:
-    if not file.is_file():
+    if not filesystem.is_file(file):
         return False
     with file.open("rb") as stream:
         return os.pread(stream.fileno(), len(SQLITE_MAGIC), 0) == SQLITE_MAGIC
@@ -280,7 +281,7 @@ class ImportRun:
         file = self._file
         if isinstance(reader, SqlReader):
             return Place(_state_folder() / f"sql-{digest(self._database.lower(), reader.kind, reader.statement)}")
-        if file == STANDARD_INPUT or not file.is_file() or file.parent in (Path("/dev"), Path("/dev/fd")):
+        if file == STANDARD_INPUT or not filesystem.is_file(file) or file.parent in (Path("/dev"), Path("/dev/fd")):
             name = digest(self._database.lower(), self._options.collection, reader.first_row())
             return Place(_state_folder() / f"pipe-{name}")
         status = file.stat()

@@ -9,6 +9,8 @@ from typing import Any, TypeVar
 import click
 
 from pynori.errors import InvalidArgument, WrongKey
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import owner_of, resolve
 from pynori.security.key_ring import KEYS, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
 
@@ -47,19 +49,21 @@ def key_of(folder: Path) -> Key | None:
     """The key of a database, an index or the cluster's state. Raises: WrongKey, StorageFailed."""
     key = given_key("--key-file")
     master = given_key("--master-key-file")
-    folder = folder.resolve()
+    folder = resolve(folder)
     data_directory = next((parent for parent in folder.parents if has_ring(parent)), None)
     if not is_encrypted(folder):
-        if master is not None and key is None and not folder.exists():
+        if master is not None and key is None and not filesystem.exists(folder):
             raise WrongKey("--master-key-file is for folders in a server's data directory; this one does not exist")
         return key
     if master is not None and data_directory is not None:
+        from pynori.cluster.model.sharding import plain_name
+
         ring = KeyRing.read(data_directory / KEYS, master)
         kind, *names = folder.relative_to(data_directory).parts
         if kind in ("System", "Shards", "StrongLogs"):
             key = ring.system
         elif names:
-            key = ring.get(names[0]) or key
+            key = ring.get(plain_name(owner_of(names[0]))) or key
     elif data_directory is not None and folder == data_directory / "System":
         raise WrongKey("the cluster's state is encrypted; pass --master-key-file")
     if key is None:

@@ -12,6 +12,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end, show
+from pynori.runtime.files import filesystem
 
 HEAD = "#!/bin/sh\n# Written by `pynori launcher`.\n"
 
@@ -70,7 +71,7 @@ def command(folder: Path) -> None:
         for path, script in scripts.items():
             path.write_bytes(os.fsencode(HEAD + script))
             path.chmod(0o755)
-        if not settings.exists():
+        if not filesystem.exists(settings):
             settings.write_text("{}\n")
     except OSError as error:
         end(exit_codes.FAILED, f"'{error.filename}' cannot be written: {error.strerror}")

@@ -20,6 +20,7 @@ from pynori.cli.keys import key_of, key_option
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.runtime.files import filesystem
 from pynori.runtime.net.address import Address, is_secure
 from pynori.runtime.net.sockets import dial_blocking
 
@@ -86,7 +87,7 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     with _planned(directory, ()) as (store, plan):
         disabled = plan_detachment(store, plan, SystemRand())
         if writes:  # first, so that no interruption leaves a copy that starts with the ids of its original
-            for data_file in directory.glob("Databases/*/data.pynori"):
+            for data_file in filesystem.glob(directory, "Databases/*/data.pynori"):
                 mark_as_detached(data_file.parent)
         _report(plan, asyncio.run(_reform_shards(directory, (), plan, writes)), "nodes that are forgotten")
         if disabled:
@@ -107,7 +108,7 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
     for path in (directory, *others):
         if not os.access(path, os.R_OK | os.X_OK):
             end(exit_codes.FAILED, f"{path} cannot be read. Run this as the server's user.")
-        if not (path / "System").is_dir():
+        if not filesystem.is_dir(path / "System"):
             end(exit_codes.NOT_FOUND, f"{path} is not the data directory of a server")
     if (owner := directory.joinpath("System").stat().st_uid) != os.geteuid():
         why = "because the server could not open files that another one writes"
@@ -156,7 +157,7 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
     if not plan.started or not plan.keeps_shards:
         return plan.started
     own = folder_of(directory / SHARDS, plan.node_id, plan.shard_count)
-    if not own.is_dir():
+    if not filesystem.is_dir(own):
         raise InvalidArgument(f"the node's shards are missing: there is no folder {own}. Use another survivor.")
     folders = [own, *(_shards_of(each, plan) for each in others)]
     async with AsyncExitStack() as stack:
@@ -187,7 +188,7 @@ def _shards_of(directory: Path, plan: Reformation) -> Path:
         node = store.load(SMALL_TABLES).node
     if node is None or node["topology_id"] != plan.topology_id:
         raise InvalidArgument(f"{directory} belongs to another cluster")
-    if not (folder := folder_of(directory / SHARDS, node["id"], plan.shard_count)).is_dir():
+    if not filesystem.is_dir(folder := folder_of(directory / SHARDS, node["id"], plan.shard_count)):
         raise InvalidArgument(f"{directory} has no shards")
     return folder
 
@@ -221,7 +222,7 @@ async def _report_strong_logs(directory: Path, plan: Reformation) -> None:
 
     folder = folder_of(directory / STRONG_LOGS, plan.node_id, GROUPS_MAX)
     reaches = {}
-    if folder.is_dir():
+    if filesystem.is_dir(folder):
         try:
             async with AsyncExitStack() as stack:
                 disk = LsmDisk.open(folder, key_of(folder))

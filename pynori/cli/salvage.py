@@ -15,6 +15,7 @@ from pynori.cli import exit_codes
 from pynori.cli.files import DIRECTORY, environments, using, whole_file, write_lines
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say, show
+from pynori.runtime.files import filesystem
 
 LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 
@@ -42,7 +43,7 @@ def command(directory: Path, out: Path) -> None:
     Exit codes: 0 nothing is lost, 8 documents are lost, 1 the files cannot be read.
     """
     found = environments(directory)
-    into_folder = out.is_dir() or len(found) != 1 or found[0] != directory
+    into_folder = filesystem.is_dir(out) or len(found) != 1 or found[0] != directory
     complete = True
     for environment in found:
         target = out / f"{environment.name}.jsonl" if into_folder else out

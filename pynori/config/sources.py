@@ -28,6 +28,7 @@ import msgspec
 
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 
@@ -145,7 +146,7 @@ def _choose_files(all_given: Sequence[_Given], environment: Mapping[str, str], s
         return [Path(launcher_file), *named]
     if named or not search:
         return named[-1:]
-    return [path for path in SEARCHED_FILES if path.is_file()][:1]
+    return [path for path in SEARCHED_FILES if filesystem.is_file(path)][:1]
 
 
 def _parse(option: Option, given: _Given) -> Any:

@@ -11,6 +11,7 @@ from pynori_core.documents import DocumentStore, item_kinds
 from pynori_core.tools import space
 
 from pynori.documents.kinds import Kind
+from pynori.runtime.files import filesystem
 
 if TYPE_CHECKING:
     from pynori_core.tools import CollectionSpace, TreeSpace
@@ -71,4 +72,7 @@ class SpaceReport:
 
 def _files(directory: Path) -> list[Path]:
     """List the files of a database's folder, including the journals in their subfolder."""
-    return [*(path for path in directory.iterdir() if not path.is_dir()), *directory.glob("journals/journal.*")]
+    return [
+        *(path for path in directory.iterdir() if not filesystem.is_dir(path)),
+        *filesystem.glob(directory, "journals/journal.*"),
+    ]

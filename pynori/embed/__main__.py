@@ -15,6 +15,8 @@ from pathlib import Path
 import pynori_core
 
 import pynori
+from pynori.runtime.files import filesystem
+from pynori.runtime.system import host
 
 
 def codes(text: str) -> str:
@@ -44,16 +46,19 @@ def link_flags() -> list[str]:
     """
     settings = sysconfig.get_config_vars()
     name = f"python{settings['LDVERSION']}"
-    shared = bool(settings.get("Py_ENABLE_SHARED"))
-    folder = Path(str(settings["LIBDIR"] if shared else settings["LIBPL"]))
-    file = folder / str(settings["LDLIBRARY"] if shared else settings["LIBRARY"])
-    if not file.exists():
-        raise FileNotFoundError(f"{file} is missing. Install the development files of this Python.")
     system = shlex.split(f"{settings.get('LIBS', '')} {settings.get('SYSLIBS', '')}")
-    if shared:
-        return [f"-L{folder}", f"-Wl,-rpath,{folder}", f"-l{name}", *system]
+    # Py_ENABLE_SHARED does not tell: it is 0 for conda's Python and for a framework of macOS, which have this library.
+    shared = Path(settings["LIBDIR"], f"lib{name}.dylib" if host.IS_MACOS else f"lib{name}.so")
+    if filesystem.exists(shared):
+        return [f"-L{shared.parent}", f"-Wl,-rpath,{shared.parent}", f"-l{name}", *system]
+    static = Path(settings["LIBPL"], f"lib{name}.a")
+    if not filesystem.exists(static):
+        raise FileNotFoundError(
+            f"{shared} is missing. Install the development files of this Python "
+            "(Debian: python3-dev; conda: libpython)."
+        )
     # The engine's modules look for the interpreter's symbols in the program itself.
-    return [f"-L{folder}", f"-l{name}", *system, *shlex.split(str(settings.get("LINKFORSHARED", "")))]
+    return [f"-L{static.parent}", f"-l{name}", *system, *shlex.split(str(settings.get("LINKFORSHARED", "")))]
 
 
 def main() -> None:

@@ -32,6 +32,8 @@ from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
 from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.errors import DatabaseInUse, OperationFailed
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import owner_of
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
@@ -71,7 +73,7 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
 
 def _state_of(data: Path, key: Key | None) -> Store:
     """Open the cluster state in the data directory of a stopped server."""
-    if not (data / "System").is_dir():
+    if not filesystem.is_dir(data / "System"):
         raise OperationFailed(f"{data} has no folder System, which contains the database record")
     try:
         return Store.open(data / "System", key)
@@ -106,6 +108,7 @@ class _StoppedSource(_FolderSource):
 
     def __init__(self, held: Held, directory: Path, key: Key | None, state: Store) -> None:
         super().__init__(held, directory, key)
+        self.name = owner_of(self.name)
         self.index_directory = server_indexes_of(directory)
         self._state = state
         self._tables = state.load(SMALL_TABLES).tables

@@ -27,6 +27,7 @@ from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG, da
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
 from pynori.indexes.read_only import ReadOnlyFolders
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
@@ -95,7 +96,7 @@ class FolderDefinitions:
         self._saved = Saved(FORMAT)
         self._analyzers: dict[str, str] = {}
         self._is_of_server = False
-        if self._path is not None and self._path.exists():
+        if self._path is not None and filesystem.exists(self._path):
             self._saved = _read(self._path, key, Saved, "define your indexes")
         elif directory is not None:
             self._is_of_server = data_directory_of(directory) is not None
@@ -166,7 +167,7 @@ def save_definitions(directory: Path, static: Table, automatic: Table, key: Key 
 
 def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
     """Return the fields of a database record that are stored in a folder. Raises Corrupt or StorageFailed."""
-    if directory is None or not (directory / CONFIGURATION).exists():
+    if directory is None or not filesystem.exists(directory / CONFIGURATION):
         return {}
     return _read(directory / CONFIGURATION, key, Configured, "configure the database").record
 

@@ -67,6 +67,7 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.scheduling import green, threads
 from pynori.runtime.time.clock import SystemClock
@@ -133,7 +134,7 @@ class Held(Backend):
             self._rules_at_open = rules = self._read_unique_rules()  # Only the query service changes them.
             if rules is not None and not options.read_only:
                 self._writer.enforce_unique(encode_rules(rules))
-            if self._directory is not None and (self._directory / CONFIGURATION).exists():
+            if self._directory is not None and filesystem.exists(self._directory / CONFIGURATION):
                 self.parts()
         except BaseException:
             self._writer.close()

@@ -10,6 +10,7 @@ from pynori_core.base import EngineError
 
 from pynori.errors import PynoriError, UnknownOutcome, WritesStopped, from_engine
 from pynori.runtime.files.bound_folder import BoundFolder
+from pynori.runtime.system import host
 
 _ADVICE = "Close the database, and open the path again."
 
@@ -22,7 +23,8 @@ def from_commit(error: EngineError, folder: BoundFolder | None) -> PynoriError:
     if folder.is_deleted:
         event = f"the folder {folder.location} was deleted while it was open"
     elif folder.is_replaced:
-        event = f"the folder {folder.location} was moved while it was open, and another has taken its name"
+        fate = "deleted or moved" if host.IS_MACOS else "moved"  # APFS does not show that an open folder is deleted.
+        event = f"the folder {folder.location} was {fate} while it was open, and another has taken its name"
     else:
         return failure
     if isinstance(failure, WritesStopped):

@@ -24,6 +24,7 @@ from pynori import limits
 from pynori.documents.horizons import LAST_PURGED, positions_under
 from pynori.embed.store import INDEXES, data_directory_of
 from pynori.errors import PynoriError, with_our_errors
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.scheduling import threads
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
@@ -133,7 +134,7 @@ class Purger:
         """Load all readers, and return the last etag that neither they nor the newest `kept_count` tombstones need."""
         parts = self._held.parts()
         folder = self._held.folder
-        if folder is not None and any((folder.path / INDEXES).glob("*")):
+        if folder is not None and any(filesystem.glob(folder.path / INDEXES, "*")):
             self._held.loaded_queries()
         parts.on_loop(parts.renew_holds)
         return min(self._last_etag_to_purge(kept_count), parts.on_loop(partial(self._held_etag, parts)))

@@ -30,6 +30,8 @@ from pynori.embed.definitions import save_configuration, save_definitions
 from pynori.embed.store import INDEXES, data_directory_of, make_store
 from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
 
@@ -44,8 +46,8 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
 
     The result has the form of a server's, and its `LeftOut` lists what a folder cannot store.
     """
-    directory = directory.resolve()
-    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+    directory = resolve(directory)
+    if filesystem.exists(directory) and (not filesystem.is_dir(directory) or any(directory.iterdir())):
         raise AlreadyExists(f"{directory} already exists. Restore to a new folder.")
     if directory.is_mount():
         raise InvalidArgument(f"{directory} is a mount point. Restore to a folder inside it.")

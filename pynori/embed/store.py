@@ -30,6 +30,7 @@ from pynori.errors import (
     from_engine,
 )
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
@@ -58,15 +59,15 @@ def disk_errors(directory: Path) -> Iterator[None]:
 def bind_folder(directory: Path, create: bool) -> BoundFolder:
     """Open the directory of a database. If it is missing and `create` is set, create it durably with its parents."""
     with disk_errors(directory):
-        if not directory.exists():
+        if not filesystem.exists(directory):
             if not create:
                 raise DatabaseDoesNotExist(str(directory))
             resolved = directory.resolve()
-            missing = [path for path in (resolved, *resolved.parents) if not path.exists()]
+            missing = [path for path in (resolved, *resolved.parents) if not filesystem.exists(path)]
             directory.mkdir(0o700, parents=True, exist_ok=True)  # A lock decides which process creates the database.
             for path in missing:
                 sync_directory(path.parent)
-        elif not directory.is_dir():
+        elif not filesystem.is_dir(directory):
             raise InvalidArgument(f"'{directory}' is not empty and contains no database")
         return BoundFolder(directory)
 
@@ -85,10 +86,10 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
     location = real_path(directory)
     if not read_only:
         finish_replacement(directory)
-    elif is_being_replaced(directory) or (directory / OVERWRITTEN_MARKER).exists():
+    elif is_being_replaced(directory) or filesystem.exists(directory / OVERWRITTEN_MARKER):
         raise StorageFailed(f"the files in {location} were being replaced. Open it once without read_only.")
     try:
-        if (directory / "data.pynori").exists():
+        if filesystem.exists(directory / "data.pynori"):
             store = DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=read_only)
             with ExitStack() as opened:
                 opened.callback(store.close)
@@ -96,9 +97,9 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
                 _warn_of_strong_member(store, location)
                 opened.pop_all()
             return store
-        if (directory / "PYNORI").exists():
+        if filesystem.exists(directory / "PYNORI"):
             raise InvalidArgument(f"'{location}' is a server's data directory. Open a folder in {location}/Databases.")
-        if directory.exists() and not is_vacant(str(directory)):
+        if filesystem.exists(directory) and not is_vacant(str(directory)):
             raise InvalidArgument(f"'{location}' is not empty and contains no database")
         if not create:
             raise DatabaseDoesNotExist(str(location))
@@ -121,7 +122,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
 def data_directory_of(directory: Path) -> Path | None:
     """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
     parent = real_path(directory).parent
-    is_of_server = parent.name == "Databases" and parent.with_name("PYNORI").exists()
+    is_of_server = parent.name == "Databases" and filesystem.exists(parent.with_name("PYNORI"))
     return parent.parent if is_of_server else None
 
 
@@ -133,7 +134,7 @@ def server_indexes_of(directory: Path) -> Path:
 def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
     if not store.position(STRONG_EPOCH) or store.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID:
         return
-    if directory.suffix != ".old" and (directory.resolve().parent.parent / "PYNORI").exists():
+    if directory.suffix != ".old" and filesystem.exists(directory.resolve().parent.parent / "PYNORI"):
         warnings.warn(
             f"'{directory}' is a member of a strong database, and may lack its latest commits. A write here never "
             "reaches the other members: the node will put these files aside, and take a copy.",

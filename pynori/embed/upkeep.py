@@ -13,6 +13,7 @@ from pynori.embed.held import Held
 from pynori.embed.store import INDEXES
 from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.security.keys import Key
 from pynori.text.filters import lower
@@ -32,7 +33,7 @@ def prepare_purge(directory: Path, key: Key | None) -> int:
         held.purger.stop()  # Only the copy is purged.
         parts = held.parts()
         parts.on_loop(parts.delete_expired)
-        if (directory / INDEXES).exists():
+        if filesystem.exists(directory / INDEXES):
             indexes = held.loaded_queries().indexes
             filled_collections = set(map(lower, held.collections()))
             parts.on_loop(lambda: _catch_up(indexes, filled_collections))

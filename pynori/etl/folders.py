@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import NamedTuple
 
 from pynori.errors import InvalidArgument
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.system.host import is_within
 
 
@@ -30,13 +30,9 @@ class Folders(NamedTuple):
             raise InvalidArgument(f"expected the path of a file or a folder, got {text[:200]!r}")
         if self.root is None and not given.is_absolute():
             raise InvalidArgument(f"a path must be absolute unless Etl.LocalRootPath is set, got {text[:200]!r}")
-        path = _real(given if self.root is None else self.root / given)
-        if self.root is not None and not path.is_relative_to(_real(self.root)):
+        path = resolve(given if self.root is None else self.root / given)
+        if self.root is not None and not path.is_relative_to(resolve(self.root)):
             raise InvalidArgument(f"the path {text[:200]!r} is outside Etl.LocalRootPath")
-        if self.data is not None and is_within(path, _real(self.data)):
+        if self.data is not None and is_within(path, resolve(self.data)):
             raise InvalidArgument(f"the path {text[:200]!r} is in the data directory")
         return path
-
-
-def _real(path: Path) -> Path:
-    return Path(os.path.realpath(path))

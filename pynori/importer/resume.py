@@ -22,6 +22,7 @@ from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile
 from pynori.importer.target import DatabaseFacts, Target
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 
 STATE_VERSION = 3
@@ -83,7 +84,7 @@ class Resume:
             options=digest(replace(options, start_over=False)), file_identity=place.file_identity,
         )  # fmt: skip
         paths = [self._ledger_path_of(id) for id in facts.ids]
-        self._ledger_path = next((path for path in paths if path.exists()), paths[0])
+        self._ledger_path = next((path for path in paths if filesystem.exists(path)), paths[0])
         with ExitStack() as stack:
             file = stack.enter_context(self._ledger_path.open("a+b"))
             try:

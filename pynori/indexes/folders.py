@@ -22,6 +22,7 @@ import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.index import IndexStore
 
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path, require_own_files
 from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.reporting import log
@@ -86,13 +87,13 @@ class IndexFolders:
             return IndexStore.create(None)
         require_own_files(path)
         beside = path.with_name(path.name + suffix)
-        return (IndexStore.open if beside.exists() else IndexStore.create)(str(beside), key=self._key)
+        return (IndexStore.open if filesystem.exists(beside) else IndexStore.create)(str(beside), key=self._key)
 
     def _unused(self, name: str) -> Path:
         """Return an unused path. An index that is being removed may still occupy an earlier number."""
         assert self._directory is not None
         number = 0
-        while (path := self._directory / f"{name}.{number}").exists():
+        while filesystem.exists(path := self._directory / f"{name}.{number}"):
             number += 1
         return path
 
@@ -121,10 +122,10 @@ class IndexFolders:
 
     def entries(self) -> Iterator[Path]:
         """The folders that may hold an environment."""
-        if self._directory is None or not self._directory.exists():
+        if self._directory is None or not filesystem.exists(self._directory):
             return
         for entry in sorted(self._directory.iterdir()):
-            if entry.is_dir() and not entry.name.startswith(HIDDEN) and not entry.name.endswith(BESIDE):
+            if filesystem.is_dir(entry) and not entry.name.startswith(HIDDEN) and not entry.name.endswith(BESIDE):
                 yield entry
 
     def sweep(self) -> None:

@@ -26,6 +26,7 @@ from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import with_real_paths
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock, wire_time
@@ -249,7 +250,7 @@ class IndexOpener:
     async def remove(self, index: Index) -> None:
         """Close an index and remove its files. Damaged files are kept aside, for people to look at."""
         await self.close(index)
-        if index.is_damaged and index.path is not None and index.path.exists():
+        if index.is_damaged and index.path is not None and filesystem.exists(index.path):
             await _in_thread(functools.partial(self._folders.put_aside, index.path, index.broken))
         await _in_thread(functools.partial(self._folders.remove, index.path))
 

@@ -15,6 +15,7 @@ from pynori_core.storage import DiskHandle
 
 from pynori import limits
 from pynori.indexes.folders import IndexFolders
+from pynori.runtime.files import filesystem
 
 
 class ReadOnlyFolders(IndexFolders):
@@ -24,14 +25,14 @@ class ReadOnlyFolders(IndexFolders):
         return IndexFolders(None, self._database_id).make(name, content, created)
 
     def make_beside(self, path: Path | None, suffix: str) -> IndexStore:
-        if path is None or not (beside := path.with_name(path.name + suffix)).exists():
+        if path is None or not filesystem.exists(beside := path.with_name(path.name + suffix)):
             return IndexStore.create(None)
         return self.open_copy(beside)
 
     def open_copy(self, path: Path) -> IndexStore:
         """Return a writable copy of an environment, in memory."""
         disk = DiskHandle()
-        for source in (*path.glob("*.pynori"), *path.glob("journal.*")):
+        for source in (*filesystem.glob(path, "*.pynori"), *filesystem.glob(path, "journal.*")):
             with source.open("rb") as file:
                 disk.add_file(source.name, iter(partial(file.read, limits.CHUNK_SIZE_BYTES), b""))
         return IndexStore.open(disk, key=self._key)

@@ -21,6 +21,7 @@ from pynori import limits
 from pynori.cluster.consensus.store import encrypt_store
 from pynori.keyvalue.replicas import NODE_STORE
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.replacement import finish_replacement
 from pynori.runtime.system.host import Wake
 from pynori.security.keys import Key
@@ -56,14 +57,14 @@ class LsmDisk:
 
         `options` are passed to `Stores`. With a key, unencrypted files are first replaced with an encrypted copy.
         """
-        if directory is not None and directory.exists():
+        if directory is not None and filesystem.exists(directory):
             finish_replacement(directory)
             if key is not None:
                 encrypt_store(directory, key, _copy)
         if directory is None:
             env = Env.create(None)
         else:
-            env = (Env.open if directory.exists() else Env.create)(str(directory), key=key)
+            env = (Env.open if filesystem.exists(directory) else Env.create)(str(directory), key=key)
         with contextlib.ExitStack() as opened:
             opened.callback(env.close)
             disk = cls(env, opened.enter_context(Stores(env, **options)))

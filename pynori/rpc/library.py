@@ -11,6 +11,7 @@ from pathlib import Path
 from pynori_core.rpc import load_library
 
 from pynori.errors import CannotStart
+from pynori.runtime.files import filesystem
 from pynori.runtime.system.borrowed import explain_unusable, system_library
 
 SYSTEM_LIBRARY = system_library("nghttp2", 14)
@@ -39,4 +40,4 @@ def _bundled() -> list[str]:
     package = find_spec("ngh2")
     folders = package.submodule_search_locations or [] if package else []
     paths = (Path(folder, f"_core{suffix}") for folder in folders for suffix in EXTENSION_SUFFIXES)
-    return [str(path) for path in paths if path.exists()]
+    return [str(path) for path in paths if filesystem.exists(path)]

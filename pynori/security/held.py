@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from pynori.errors import CannotStart, OperationFailed, PynoriError
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.security.certificates import read_certificates
 from pynori.security.credentials import Credential, read_credential
@@ -99,7 +100,7 @@ class HeldFile:
         try:
             if held != Held(held.of_file, held.of_file, held.of_file):
                 replace_file(self._path, self._encoded(held), self._key)
-            elif self._path.exists():
+            elif filesystem.exists(self._path):
                 _remove(self._path)
         except OSError as error:
             raise OperationFailed(f"{self._path} cannot be written: {error.strerror}") from None
@@ -117,7 +118,7 @@ class HeldFile:
 
 def seal_held_file(directory: Path, key: Key) -> None:
     """Encrypt the plain file at the first start with a master key. Later starts ignore a plain one. Raises: OSError."""
-    if (directory / PLAIN).exists():
+    if filesystem.exists(directory / PLAIN):
         replace_file(directory / SEALED, (directory / PLAIN).read_bytes(), key)
         _remove(directory / PLAIN)
 

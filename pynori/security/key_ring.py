@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import Corrupt, StorageFailed, WrongKey
+from pynori.runtime.files import filesystem
 from pynori.runtime.reporting.commands import format_command
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
@@ -28,12 +29,12 @@ FORMAT = 1
 
 def is_encrypted(environment: Path) -> bool:
     """Whether a folder of the engine asks for a key."""
-    return (environment / "seals.pynori").exists()
+    return filesystem.exists(environment / "seals.pynori")
 
 
 def has_ring(directory: Path) -> bool:
     """Whether this is the data directory of a server with a master key."""
-    return any((directory / name).exists() for name in FILES)
+    return any(filesystem.exists(directory / name) for name in FILES)
 
 
 class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
@@ -87,7 +88,7 @@ class KeyRing:
                 intact &= _read(path, self._master) == _part(self._saved, name)
             except (WrongKey, Corrupt):
                 intact = False
-                if path.exists():
+                if filesystem.exists(path):
                     path.rename(path.with_name(f"{name}.damaged"))
         if not intact:
             self.change_master(self._master)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pynori.errors import AlreadyExists
+from pynori.runtime.files import filesystem
 from pynori.runtime.net.address import SERVER
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.certificates import Certificate
@@ -53,7 +54,7 @@ class StarterSet:
             self.settings: json.dumps(settings, indent=2).encode() + b"\n",
         }
         for path in contents:
-            if path.exists():
+            if filesystem.exists(path):
                 raise AlreadyExists(
                     f"{path} already exists; choose another folder, or see: pynori certificate renew --help"
                 )

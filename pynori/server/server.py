@@ -16,6 +16,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.base import EngineError
+from pynori_core.storage import allow_filesystem_type
 
 import pynori
 from pynori import limits
@@ -185,7 +186,6 @@ class Server:
         directory = self.data_directory
         options = DatabaseOptions(
             in_memory=settings.run_in_memory,
-            allow_unsafe_filesystem=settings.allow_unsafe_filesystem,
             node_tag=self.state.node_tag,
             scripts=self.scripts,
             compare_exchange=self.state.compare_exchange.object_text,
@@ -355,6 +355,8 @@ class Server:
         clock = clock or SystemClock()
         rand = rand or SystemRand()
         tls = _tls(settings, clock)
+        if settings.allow_unsafe_filesystem is not None:
+            allow_filesystem_type(settings.allow_unsafe_filesystem)
         directory = None if settings.run_in_memory else DataDirectory.acquire(settings.data_dir)
         state = None
         try:

@@ -3,7 +3,10 @@
 import errno
 import fcntl
 import os
+import resource
 import select
+import shutil
+import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -81,3 +84,35 @@ def test_on_macos_a_weaker_sync_never_hides_a_failed_one(tmp_path: Path) -> None
         host.sync_file(file.fileno())
         with pytest.raises(OSError, match="failed"):
             host.sync_file(file.fileno())
+
+
+@pytest.mark.parametrize(
+    ("soft", "hard", "raised"), [(256, 2**63 - 1, 10_240), (256, 4_096, 4_096), (65_536, 2**63 - 1, 65_536)]
+)
+def test_on_macos_the_limit_of_open_files_only_rises(soft, hard, raised):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(host, "IS_MACOS", True)
+        patch.setattr(resource, "getrlimit", Mock(return_value=(soft, hard)))
+        patch.setattr(resource, "setrlimit", Mock())
+        host.raise_open_files_max()
+        resource.setrlimit.assert_called_once_with(resource.RLIMIT_NOFILE, (raised, hard))
+
+
+def test_a_disk_is_measured_in_bytes(tmp_path):
+    usage = host.disk_usage(tmp_path)
+    assert 0 < usage.free < usage.total == shutil.disk_usage(tmp_path).total
+    with pytest.raises(FileNotFoundError):
+        host.disk_usage(tmp_path / "missing")
+
+
+def test_on_macos_a_disk_may_be_larger_than_16_tb(tmp_path):
+    """`ci/macos` compares this layout with Apple's headers."""
+
+    def statfs(path, report):
+        struct.pack_into("=IiQQQ", report, 0, 4_096, 2**20, 2**34, 2**33 + 1, 2**33)
+        return 0
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(host, "IS_MACOS", True)
+        patch.setattr(host, "_libc", lambda: Mock(["statfs"], statfs=statfs))
+        assert host.disk_usage(tmp_path) == (64 * 2**40, 32 * 2**40)

@@ -4,7 +4,9 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
+from click.testing import CliRunner
 
+from pynori.cli.main import Verbs
 from pynori.errors import WrongKey
 from tests.encrypted import KEY, MARKER, files_with
 from tests.secured import secured_server
@@ -50,3 +52,5 @@ def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_pat
         assert files_with(files, MARKER.encode(), *SECRETS) == []
 
     asyncio.run(run())
+    checked = CliRunner().invoke(Verbs(), ["check", str(files / "A"), "--master-key-file", str(master_key_path)])
+    assert checked.exit_code == 0 and "Vault$0" in checked.output, checked.output

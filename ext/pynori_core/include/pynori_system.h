@@ -37,6 +37,7 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -700,6 +701,20 @@ static inline int pyn_exchange(const char *first, const char *second) {
 #else
     return ENOSYS;
 #endif
+}
+
+/* Gives the bytes of a file system that a user without privileges can fill. */
+static inline int pyn_free_space(int descriptor, uint64_t *free_bytes) {
+#if PYN_MACOS
+    struct statfs status; /* statvfs counts blocks in 32 bits there, which overflow at 16 TB. */
+    if (fstatfs(descriptor, &status) != 0) return errno;
+    *free_bytes = status.f_bavail * status.f_bsize;
+#else
+    struct statvfs status;
+    if (fstatvfs(descriptor, &status) != 0) return errno;
+    *free_bytes = (uint64_t)status.f_bavail * status.f_frsize;
+#endif
+    return 0;
 }
 
 /* Returns the name of a file system type that is known to break the promises that the engine builds on, or NULL. */

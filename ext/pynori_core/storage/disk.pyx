@@ -65,10 +65,7 @@ cdef extern from "pynori_disk.h" nogil:
     long readlinkat(int directory, const char* name, char* target, size_t size) noexcept
     int fstatat(int directory, const char* name, stat_result* status, int flags) noexcept
     int fstat(int descriptor, stat_result* status) noexcept
-    cdef struct statvfs_result "statvfs":
-        unsigned long f_frsize
-        unsigned long long f_bavail
-    int fstatvfs(int descriptor, statvfs_result* status) noexcept
+    int free_space "pyn_free_space"(int descriptor, uint64_t* free_bytes) noexcept
     ctypedef struct DIR:
         pass
     cdef struct dirent:
@@ -299,14 +296,22 @@ cdef uint64_t disk_time_ms(Disk* disk) noexcept nogil:
 
 cdef int disk_space(Disk* disk, uint64_t* free_bytes) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
-    cdef statvfs_result status
-    if fstatvfs(real.directory, &status) != 0:
-        return errno
-    free_bytes[0] = <uint64_t>status.f_bavail * status.f_frsize
-    return 0
+    return free_space(real.directory, free_bytes)
 
 
 # The real disk.
+
+cdef char process_filesystem[16]  # The unsafe type that this process may use, or "". The name of each type is shorter.
+
+
+def allow_filesystem_type(str name not None):
+    """Let all environments of this process use an unsafe type of file system. Call it before any is opened."""
+    cdef bytes encoded = os.fsencode(name)
+    strncpy(process_filesystem, encoded, sizeof(process_filesystem) - 1)
+
+
+allow_filesystem_type(os.environ.get("PYNORI_ALLOW_UNSAFE_FILESYSTEM", ""))
+
 
 cdef bint is_journal_name(const char* name) noexcept nogil:
     return strncmp(name, b"journal.", 8) == 0
@@ -697,9 +702,11 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
     made.lasting = lasting
     if unsafe == NULL and real.journals != real.directory:
         unsafe = unsafe_filesystem(real.journals, &lasting)
-    if unsafe != NULL and (allow_filesystem == NULL or strcmp(unsafe, allow_filesystem) != 0):
-        error_set(error, E_UNSAFE_FILESYSTEM, "%s is on file system type '%s', which is not safe for a database; "
-                  "allow it by name to use it anyway", directory, unsafe)
+    if allow_filesystem == NULL:
+        allow_filesystem = process_filesystem
+    if unsafe != NULL and strcmp(unsafe, allow_filesystem) != 0:
+        error_set(error, E_UNSAFE_FILESYSTEM, "%s is on file system type '%s', which is not safe for a database. "
+                  "To use it anyway, set PYNORI_ALLOW_UNSAFE_FILESYSTEM=%s", directory, unsafe, unsafe)
         real_release(made)
         return E_UNSAFE_FILESYSTEM
     disk[0] = made

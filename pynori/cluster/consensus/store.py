@@ -29,6 +29,7 @@ from pynori import limits
 from pynori.cluster.consensus import wire
 from pynori.cluster.consensus.entries import Mark, marks_of
 from pynori.cluster.raft.types import Entry, HardState, Membership
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.files.replacement import finish_replacement, replace_files
 from pynori.security.key_ring import is_encrypted
@@ -335,7 +336,7 @@ class Store:
 
 
 def _environment(directory: Path, key: Key | None) -> Env:
-    opener = Env.open if directory.exists() else Env.create
+    opener = Env.open if filesystem.exists(directory) else Env.create
     return opener(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES, key=key)
 
 
@@ -347,7 +348,7 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
     directory = directory.resolve()
     finish_replacement(directory)
     copy = directory.with_name(f".encrypting-{directory.name}")
-    if copy.exists():
+    if filesystem.exists(copy):
         shutil.rmtree(copy)
     if is_encrypted(directory):
         return
@@ -357,7 +358,7 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
         shutil.rmtree(copy, ignore_errors=True)  # it may have filled the disk
         raise
     replace_files(directory, copy)
-    if copy.exists():
+    if filesystem.exists(copy):
         shutil.rmtree(copy)
 
 
@@ -365,7 +366,7 @@ def encrypt_kept_copy(directory: Path, key: Key) -> None:
     """Encrypt what `Store.keep_copy` has left beside a closed store, if anything."""
     finished, unfinished = _folders_of_copy(directory)
     shutil.rmtree(unfinished, ignore_errors=True)
-    if finished.exists():
+    if filesystem.exists(finished):
         encrypt_store(finished, key)
 
 

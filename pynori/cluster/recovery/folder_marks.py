@@ -23,6 +23,7 @@ from pathlib import Path
 
 import msgspec
 
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system import host
 
@@ -84,7 +85,7 @@ def _find_origin(folder: Path, record: _Record) -> Origin:
 def write_mark(folder: Path, group: str = "", *, is_old: bool = False) -> None:
     """Mark the files of a folder as current, or as old. If the disk refuses, the earlier mark stays."""
     with contextlib.suppress(OSError):
-        earlier_seals = list(folder.glob(f"{_SEAL_PREFIX}*"))
+        earlier_seals = filesystem.glob(folder, f"{_SEAL_PREFIX}*")
         seal = 1 + max(map(_number_of_seal, earlier_seals), default=0)
         _seal_path(folder, seal).touch(0o600)
 

@@ -26,6 +26,7 @@ from pynori.cluster.model.timeline import Timeline
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import BadRequest, OperationFailed, Unavailable
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -60,7 +61,7 @@ class OnlyVoterCheck:
 
     def load(self) -> None:
         """Read what the last run has left. Call it before the first `review`."""
-        if self._marker is not None and self._marker.exists():
+        if self._marker is not None and filesystem.exists(self._marker):
             self._outgrown_id = self._node.driver.node_id
         if self._high_water is not None and self._node.driver.is_only_voter:
             self._missed = self._high_water.read() or 0

@@ -24,6 +24,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record, record_of, refuse_sharded
 from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.journal_folders import journal_folder, move_journals
 from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.system.host import is_within
@@ -224,7 +225,7 @@ async def put_journals(request: Request) -> Response:
     databases, folder_text = request.server.databases, request.text("folder")
     root = Path(folder_text) if folder_text else None
     request.note(folder=folder_text)
-    if root is not None and not (root.is_absolute() and root.is_dir()):
+    if root is not None and not (root.is_absolute() and filesystem.is_dir(root)):
         raise InvalidArgument(f"'folder' must be the absolute path of a folder on the node, got '{folder_text[:200]}'")
     data = request.server.data_directory
     if root is not None and data is not None and is_within(root.resolve(), data.databases.resolve()):

@@ -22,6 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from pynori.errors import DatabaseClosed, StorageFailed
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.files.folders import DATA_FILE, read_headers
 from pynori.runtime.system.host import DESCRIPTOR_LINKS, open_directory
 from pynori.runtime.threadsafe.cache import LruCache
@@ -70,7 +72,7 @@ class BoundFolder:
         """Return where the directory is now. Raise if it was deleted, or if another has taken its former name."""
         if self._is_at(self.location):
             return self.location
-        if self.location.exists():
+        if filesystem.exists(self.location):
             raise self._replaced_error()
         if not self._is_at(moved := real_path(self.path)):
             raise StorageFailed(f"{self.location} cannot be used: it was deleted")
@@ -111,7 +113,7 @@ def _bind_path(directory: Path, descriptor: int) -> Path:
     """Return the bound path of a directory that has just been opened."""
     if DESCRIPTOR_LINKS:
         return Path(f"{DESCRIPTOR_LINKS}/{descriptor}")
-    path = Path(f"/..{directory.resolve()}")
+    path = Path(f"/..{resolve(directory)}")
     while _spellings.setdefault(path, descriptor) != descriptor:
         path = Path(f"/..{path}")
     return path
@@ -148,7 +150,7 @@ def _identify_data_file(directory: str) -> set[tuple[int, bytes]]:
 
 def with_real_paths(message: object) -> str:
     """Return a message in which each bound path is replaced with the one that a user knows."""
-    return _BOUND_PREFIX.sub(lambda match: os.path.realpath(match[0]), str(message))
+    return _BOUND_PREFIX.sub(lambda match: str(resolve(match[0])), str(message))
 
 
 def real_path(path: Path) -> Path:

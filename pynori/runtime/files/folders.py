@@ -16,6 +16,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.system.host import sync_file
 
 DELETED: Final = ".deleted-"
@@ -42,12 +44,12 @@ def sync_directory(directory: Path) -> None:
 
 def remove_folder(folder: Path) -> None:
     """Remove a folder with its contents, and its journals on another disk. A missing folder is ignored. Blocks."""
-    if not folder.exists():
+    if not filesystem.exists(folder):
         return
     journals = own_journals(folder)
     marks = (folder.with_name(f"{DELETED}{folder.name}.{number}") for number in count())
     mark = next(each for each in marks if not os.path.lexists(each))
-    if folder.is_symlink() or not _renamed(folder, mark):
+    if filesystem.is_symlink(folder) or not _renamed(folder, mark):
         mark.symlink_to(folder.name)
     sync_directory(folder.parent)
     finish_removal(mark)
@@ -61,7 +63,7 @@ def own_journals(folder: Path) -> Path | None:
     The result is also None if `folder` is a copy, whose link still leads to the journals of its original.
     """
     link = folder / JOURNALS
-    return link.resolve() if link.is_symlink() and (link / JOURNALS_OWNER).resolve() == folder.resolve() else None
+    return link.resolve() if filesystem.is_symlink(link) and resolve(link / JOURNALS_OWNER) == resolve(folder) else None
 
 
 def _renamed(folder: Path, name: Path) -> bool:
@@ -77,19 +79,21 @@ def _renamed(folder: Path, name: Path) -> bool:
 
 def leftovers(directory: Path) -> list[Path]:
     """Return what a crash may have left in a directory: hidden folders, and links that mark a removal."""
-    hidden = [each for each in directory.glob(".*") if each.is_dir() or each.is_symlink()]
-    return [each for each in hidden if each.name.startswith(DELETED) or not each.is_symlink()]
+    hidden = [
+        each for each in filesystem.glob(directory, ".*") if filesystem.is_dir(each) or filesystem.is_symlink(each)
+    ]
+    return [each for each in hidden if each.name.startswith(DELETED) or not filesystem.is_symlink(each)]
 
 
 def finish_removal(mark: Path) -> None:
     """Delete the folder that `remove_folder` has renamed to `mark`, or to which the link `mark` points."""
-    if not mark.is_symlink():
+    if not filesystem.is_symlink(mark):
         shutil.rmtree(mark)
         return
     folder = mark.parent / mark.readlink().name
-    if folder.exists():
+    if filesystem.exists(folder):
         shutil.rmtree(folder.resolve())  # The user may have moved the folder, and left a link in its place.
-    if folder.is_symlink():
+    if filesystem.is_symlink(folder):
         folder.unlink()
     sync_directory(folder.parent)
     mark.unlink()

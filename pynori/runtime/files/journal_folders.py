@@ -12,6 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import JOURNALS, JOURNALS_OWNER, own_journals, sync_directory
 from pynori.runtime.system.host import sync_file
 
@@ -20,7 +21,7 @@ _PATTERN: Final = "journal.*"
 
 def journal_folder(folder: Path) -> Path:
     """Return the folder that holds the journals of the environment in `folder`."""
-    return folder / (folder / JOURNALS).readlink() if (folder / JOURNALS).is_symlink() else folder
+    return folder / (folder / JOURNALS).readlink() if filesystem.is_symlink(folder / JOURNALS) else folder
 
 
 def move_journals(folder: Path, root: Path | None, owner: Path | None = None) -> None:
@@ -62,12 +63,12 @@ def move_journals(folder: Path, root: Path | None, owner: Path | None = None) ->
 
 def _copy(source: Path, target: Path) -> None:
     _remove_journals(target)
-    for journal in source.glob(_PATTERN):
+    for journal in filesystem.glob(source, _PATTERN):
         with open(shutil.copy(journal, target), "rb") as copy:
             sync_file(copy.fileno())
     sync_directory(target)
 
 
 def _remove_journals(folder: Path) -> None:
-    for journal in list(folder.glob(_PATTERN)):
+    for journal in filesystem.glob(folder, _PATTERN):
         journal.unlink()

@@ -23,6 +23,7 @@ from typing import Final
 
 import msgspec
 
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import DATA_FILE, own_journals, read_headers, sync_directory
 from pynori.runtime.system.host import sync_file
 
@@ -69,7 +70,7 @@ def _replace(folder: Path, new: Path) -> None:
 def _replace_in_place(folder: Path, new: Path) -> None:
     old = _digest_files(folder)
     _write_synced(new / _MADE_FOR, msgspec.json.encode([old, _digest_files(new)]))
-    _write_synced(new / _OBSOLETE, "".join(f"{name}\n" for name in old if not (new / name).exists()).encode())
+    _write_synced(new / _OBSOLETE, "".join(f"{name}\n" for name in old if not filesystem.exists(new / name)).encode())
     sync_directory(new)
     new.rename(folder / REPLACING)
     sync_directory(new.parent)
@@ -86,7 +87,7 @@ def _write_synced(path: Path, content: bytes) -> None:
 def _digest_files(folder: Path) -> dict[str, str]:
     """Return a digest of each file of an environment, by name. The headers of the data file stand for its pages."""
     digests = {}
-    for path in (*folder.glob("*.pynori"), *folder.glob("journal.*")):
+    for path in (*filesystem.glob(folder, "*.pynori"), *filesystem.glob(folder, "journal.*")):
         with path.open("rb") as file:
             if path.name == DATA_FILE:
                 digests[path.name] = hashlib.sha256(b"".join(read_headers(file.fileno()))).hexdigest()
@@ -98,9 +99,9 @@ def _digest_files(folder: Path) -> dict[str, str]:
 def is_being_replaced(folder: Path) -> bool:
     """Return whether a folder has an unfinished replacement, and its files are as that has left them."""
     staged = folder / REPLACING
-    if not (staged / _OBSOLETE).exists():
+    if not filesystem.exists(staged / _OBSOLETE):
         return False
-    if not (staged / _MADE_FOR).exists():  # Versions up to 0.3.0 did not write it.
+    if not filesystem.exists(staged / _MADE_FOR):  # Versions up to 0.3.0 did not write it.
         return True
     try:
         old, new = msgspec.json.decode((staged / _MADE_FOR).read_bytes(), type=tuple[dict[str, str], dict[str, str]])
@@ -108,7 +109,7 @@ def is_being_replaced(folder: Path) -> bool:
         raise OSError(errno.EBADMSG, f"{REPLACING}/{_MADE_FOR} is damaged") from error
     present = _digest_files(folder)
     for name in old.keys() | new.keys():
-        was_moved = name in new and not (staged / name).exists()
+        was_moved = name in new and not filesystem.exists(staged / name)
         expected = [new[name]] if was_moved else [old.get(name), new.get(name)]
         if present.get(name) not in expected:
             return False

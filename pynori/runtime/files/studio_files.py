@@ -8,6 +8,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pynori.runtime.files import filesystem
+
 _PACKAGE: Final = Path(__file__).parents[2]
 START: Final = "/studio/index.html"
 CONTENT_TYPES: Final = {
@@ -55,12 +57,12 @@ def page_files() -> dict[str, PageFile]:
 @cache
 def manual_files() -> dict[str, PageFile]:
     """Return the manual's files by path. setup.py copies them into the package, and a checkout has them in docs/."""
-    is_checkout = (_PACKAGE / "studio" / "src").is_dir()
+    is_checkout = filesystem.is_dir(_PACKAGE / "studio" / "src")
     return dict(_read_files(_PACKAGE.parent / "docs" if is_checkout else _PACKAGE / "manual"))
 
 
 def _read_files(folder: Path) -> Iterator[tuple[str, PageFile]]:
-    for path in folder.rglob("*.*"):
+    for path in filesystem.glob(folder, "**/*.*"):
         content_type = CONTENT_TYPES.get(path.suffix.removeprefix("."))
         if content_type is not None:
             body = path.read_bytes()

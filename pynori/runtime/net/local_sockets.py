@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pynori.limits import LISTEN_BACKLOG
+from pynori.runtime.files import filesystem
 from pynori.runtime.system.host import Listener, socket_address
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
@@ -32,7 +33,7 @@ class FileLock:
 
         A missing file is created. Raises: OSError.
         """
-        lock = cls(os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT, 0o600))
+        lock = cls(os.open(path, os.O_RDONLY if filesystem.is_dir(path) else os.O_RDWR | os.O_CREAT, 0o600))
         try:
             fcntl.flock(lock._descriptors[0], (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 
 IS_LINUX: Final[bool] = sys.platform == "linux" and os.environ.get("PYNORI_VARIANT") != "posix"
 IS_MACOS: Final[bool] = sys.platform == "darwin"
-FOLDS_FILE_NAMES: Final[bool] = IS_MACOS  # whether names that differ in case or Unicode normalization are one file
 
 
 @functools.cache
@@ -68,6 +67,7 @@ DESCRIPTOR_LINKS: Final = "/proc/self/fd" if IS_LINUX and os.path.isdir("/proc/s
 VOLATILE_FOLDER: Final = "/dev/shm" if IS_LINUX else "/tmp"
 
 _MACOS_F_FULLFSYNC = 51
+_MACOS_STATFS = struct.Struct("=I4xQ8xQ2136x")  # f_bsize, f_blocks and f_bavail of `struct statfs`
 _ZEROS_SIZE = 2**20  # of one write
 
 # For the system call statx, which Python does not offer.
@@ -106,6 +106,24 @@ def allocate_file(descriptor: int, size: int) -> None:
     offset = 0
     while offset < size:
         offset += os.pwrite(descriptor, bytes(min(_ZEROS_SIZE, size - offset)), offset)
+
+
+class DiskUsage(NamedTuple):
+    total: int  # bytes
+    free: int  # bytes that a user without privileges can fill
+
+
+def disk_usage(path: Path) -> DiskUsage:
+    """Measure the file system that holds a path, or raise OSError."""
+    if IS_MACOS:
+        # statvfs counts blocks in 32 bits there, which overflow at 16 TB. On Intel, the plain name has an older layout.
+        function = "statfs$INODE64" if hasattr(_libc(), "statfs$INODE64") else "statfs"
+        report = _call_for_bytes(function, os.fsencode(path), size=_MACOS_STATFS.size)
+        if report is not None:  # Otherwise the call below names the error.
+            block_size, block_count, free_count = _MACOS_STATFS.unpack(report)
+            return DiskUsage(block_count * block_size, free_count * block_size)
+    status = os.statvfs(path)
+    return DiskUsage(status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize)
 
 
 def open_directory(directory: Path) -> int:
@@ -261,8 +279,9 @@ class Listener:
 
 # ---------------------------------------------------------------- sockets
 
+_MACOS_MSG_NOSIGNAL = 0x80000
 # The flag of a send that raises no SIGPIPE. A Python that was built for an old macOS lacks its name.
-SEND_WITHOUT_SIGNAL: Final[int] = 0x80000 if IS_MACOS else socket.MSG_NOSIGNAL
+SEND_WITHOUT_SIGNAL: Final[int] = _MACOS_MSG_NOSIGNAL if IS_MACOS else socket.MSG_NOSIGNAL
 
 _SOCKET_PATH_SIZE_MAX = 107 if IS_LINUX else 103
 _MACOS_TCP_RXT_CONNDROPTIME = 0x80

@@ -196,7 +196,6 @@ class Databases(OpenDatabases):
         if refusal := self._state.recovery.refusal(name):
             raise Unavailable(refusal)
         self._refuse_restoring(name)
-        self.files.refuse_shared_folder(name)
         return record
 
     async def _create_here(self, record: Record) -> None:
@@ -511,7 +510,6 @@ class Databases(OpenDatabases):
 
     def refuse_kept_files(self, name: str) -> None:
         """Raise AlreadyExists if the folder that a restore would make is there."""
-        self.files.refuse_shared_folder(sharding.plain_name(name))
         if self.files.exist(name) and self._state.files.deleted_here(name) is None:
             raise AlreadyExists(
                 f"cannot restore to {name}: the files of a deleted database are in {self.files.path(name)}"

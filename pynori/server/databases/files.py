@@ -1,14 +1,14 @@
 """Creates, opens and removes the folders of this node's databases and of their indexes.
 
-A folder has the name of its database. A folder whose name begins with "." is being created or removed, and the next
-start of the server removes it. This module also finds the encryption key for a folder, and reads the change vector of a
-closed database, to decide whether its files can be removed without losing writes.
+A folder has the name of its database, unless that would lead into another's (`runtime/files/folder_names.py`). A folder
+whose name begins with "." is being created or removed, and the next start of the server removes it. This module also
+finds the encryption key for a folder, and reads the change vector of a closed database, to decide whether its files can
+be removed without losing writes.
 """
 
 from __future__ import annotations
 
 import asyncio
-import unicodedata
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -20,25 +20,23 @@ from pynori.cluster.model import change_vectors, sharding, strong
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.errors import AlreadyExists, DatabaseLoadFailure, PynoriError, WrongKey
+from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.replication.lineage import Lineage
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import find_folder, owner_of
 from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.reporting import log
-from pynori.runtime.system import host
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
+from pynori.server.databases.respelled_folders import find_respelled
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
-
-
-def _fold_file_name(name: str) -> str:
-    return unicodedata.normalize("NFD", unicodedata.normalize("NFD", name).casefold())
 
 
 class DatabaseFiles:
@@ -54,6 +52,7 @@ class DatabaseFiles:
         self._options = options
         self._clock = clock
         self._rand = rand
+        self._adopted: set[str] = set()  # the names that `adopt_respelled_folders` has found, while their folders last
         self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
 
@@ -63,29 +62,36 @@ class DatabaseFiles:
 
     def path(self, name: str) -> Path | None:
         """Return the folder of a database, whether or not it exists, or None if databases are in memory."""
-        return None if self._directory is None else self._directory / name
+        if self._directory is None:
+            return None
+        if name in self._adopted:
+            return self._directory / name
+        return find_folder(self._directory, name)
 
     def index_path(self, name: str) -> Path | None:
         """Return the folder of a database's indexes, or None if they are in memory.
 
         It is outside the database's own folder, because a compaction replaces that folder as a whole.
         """
-        if self._directory is None or self._options.in_memory:
+        return self.index_path_of(self.path(name))
+
+    def index_path_of(self, folder: Path | None) -> Path | None:
+        """Return the folder of indexes that belongs to a database's folder. This does not access the disk."""
+        if folder is None or self._options.in_memory:
             return None
-        return self._directory.with_name("Indexes") / name
+        return folder.parent.with_name("Indexes") / folder.name
 
     def exist(self, name: str) -> bool:
         path = self.path(name)
-        return path is not None and path.exists()
+        return path is not None and filesystem.exists(path)
 
-    def refuse_shared_folder(self, name: str) -> None:
-        """Raise AlreadyExists if a new database would get the folder of another, as `Masse` and `Maße` do on macOS."""
-        if not host.FOLDS_FILE_NAMES or self._directory is None:
+    def adopt_respelled_folders(self) -> None:
+        """Let each instance keep a folder that is its own, although it is spelled otherwise. Call this at the start."""
+        if self._directory is None:
             return
-        folder_names = (folder.name for folder in self._directory.iterdir())
-        for other in map(sharding.plain_name, (*self._state.records.names(), *folder_names)):
-            if _fold_file_name(other) == _fold_file_name(name) and other.lower() != name.lower():
-                raise AlreadyExists(f"'{name}' would share its folder with the database '{other}'. Use another name.")
+        records = self._state.records
+        names = [name for name in records.names() if records.is_here(name) and not self._state.files.is_unmade(name)]
+        self._adopted = find_respelled(self._directory, {name: records.group_id(name) for name in names})
 
     async def open(self, name: str, may_make: bool = False) -> Database:
         """Open the files of a database. If `may_make` is set, the database is new, and missing files are created.
@@ -97,7 +103,7 @@ class DatabaseFiles:
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
-        if path is not None and (path.exists() or not may_create):
+        if path is not None and (filesystem.exists(path) or not may_create):
             if self.has_unsent_writes(name):
                 (path / _UNSENT).unlink()
             return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
@@ -113,7 +119,7 @@ class DatabaseFiles:
         return database
 
     async def _open(self, name: str, path: Path) -> Database:
-        if not path.exists():
+        if not filesystem.exists(path):
             raise DatabaseLoadFailure(
                 f"the files of database '{name}' are missing: there is no folder {path}. "
                 "If they are lost, copy them from another member with `pynori database repair`, or restore a backup."
@@ -163,7 +169,7 @@ class DatabaseFiles:
         return [
             folder
             for folder in self._directory.iterdir()
-            if sharding.plain_name(folder.name).lower() == sharding.plain_name(name).lower()
+            if sharding.plain_name(owner_of(folder.name)).lower() == sharding.plain_name(name).lower()
         ]
 
     async def forget_key(self, name: str) -> None:
@@ -191,7 +197,7 @@ class DatabaseFiles:
 
         Those of a strong database are if they have items of another epoch.
         """
-        if (path := self.path(name)) is None or not path.exists():
+        if (path := self.path(name)) is None or not filesystem.exists(path):
             return "", False
         records = self._state.records
         sequence = strong.sequence_of(records.shared(name)) if records.has(name) else None
@@ -215,7 +221,7 @@ class DatabaseFiles:
     def has_unsent_writes(self, name: str) -> bool:
         """Return whether the folder of a deleted instance was kept for writes that the members lack."""
         path = self.path(name)
-        return path is not None and (path / _UNSENT).exists()
+        return path is not None and filesystem.exists(path / _UNSENT)
 
     async def note_unsent_writes(self, name: str) -> None:
         """Mark a folder for `has_unsent_writes`, until it is opened as an instance again. Raises: OSError."""
@@ -233,7 +239,9 @@ class DatabaseFiles:
         path = self.path(name)
         assert path is not None
         await self.remove_indexes(name)
-        return await self.copies.put_aside(path)
+        aside = await self.copies.put_aside(path)
+        self._adopted.discard(name)
+        return aside
 
     async def remove(self, name: str, database: Database | None) -> None:
         """Remove the files of a closed database and of its indexes. Pass `database` if it was open until now."""
@@ -247,6 +255,7 @@ class DatabaseFiles:
             await loop.run_in_executor(None, database.delete_files)
         else:
             await loop.run_in_executor(None, self._remove_folder, name)
+        self._adopted.discard(name)
         if existed:
             await self.forget_key(name)
 
@@ -262,7 +271,9 @@ class DatabaseFiles:
         """Remove the folders that an earlier run has left half created or deleted, and note those that it has kept."""
         if self._directory is not None:
             await asyncio.get_running_loop().run_in_executor(None, _sweep, self._directory)
-            self.copies.kept_folders |= {path for path in self._directory.glob("*") if PUT_ASIDE.fullmatch(path.name)}
+            self.copies.kept_folders |= {
+                path for path in filesystem.glob(self._directory, "*") if PUT_ASIDE.fullmatch(path.name)
+            }
 
 
 def no_key(name: str, tag: str) -> WrongKey:

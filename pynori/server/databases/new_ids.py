@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from shutil import disk_usage
 
 from pynori_core.base import EngineError
 
@@ -23,7 +22,9 @@ from pynori.errors import DiskFull
 from pynori.indexes.folders import IndexFolders
 from pynori.replication import forks
 from pynori.replication.lineage import fill_from
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.replacement import replace_files
+from pynori.runtime.system.host import disk_usage
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 
@@ -66,7 +67,7 @@ async def reopen_with_new_id(
 
 def require_space_for_copy(name: str, path: Path) -> None:
     """Raise DiskFull unless the data file fits once more. The copy would fill the disk for all databases. Blocks."""
-    needed = sum(file.stat().st_size for file in path.glob("data.pynori")) + limits.DISK_RESERVE_BYTES
+    needed = sum(file.stat().st_size for file in filesystem.glob(path, "data.pynori")) + limits.DISK_RESERVE_BYTES
     free = disk_usage(path.parent).free
     if free < needed:
         raise DiskFull(

@@ -34,6 +34,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.replication.lineage import Lineage, counts_of
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
@@ -139,7 +140,7 @@ class OldCopies:
         group = group_id(record)
         if is_new and not self._state.driver.guard.may_have_applied(record["Etag"]):
             return False
-        if not path.exists():
+        if not filesystem.exists(path):
             return group not in self.held or self.is_strong(name)  # which serves nothing until it has a copy
         mark = await asyncio.to_thread(read_mark, path)
         if mark.group in ("", group):
@@ -205,7 +206,7 @@ class OldCopies:
                 await forget_sequence(database)
             if is_new and (sequence := sequence_of(record)) and self._has_kept_files(database, record):
                 await require_copy(database, sequence)
-            if (path / DETACHED).exists():
+            if filesystem.exists(path / DETACHED):
                 database = await self._take_new_id(database, database.last_etag, indexes)
                 await asyncio.to_thread((path / DETACHED).unlink, missing_ok=True)
                 log.info("databases", f"database {database.name} has the new id {database.id}", db=database.name)

@@ -31,6 +31,7 @@ from pynori.errors import (
 )
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
+from pynori.runtime.files.folder_names import fold
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
@@ -167,12 +168,15 @@ class OpenDatabases:
     # ------------------------------------------------------------ opening and closing, one at a time for each name
 
     def turn(self, name: str) -> asyncio.Lock:
-        """Return the lock that must be held to open, close, create or remove the database of this name."""
-        return self._turns.setdefault(name.lower(), asyncio.Lock())
+        """Return the lock that must be held to open, close, create or remove the database of this name.
+
+        Names that could lead into one folder share it.
+        """
+        return self._turns.setdefault(fold(name), asyncio.Lock())
 
     def has_turn(self, name: str) -> bool:
         """Whether somebody holds the turn of this name."""
-        turn = self._turns.get(name.lower())
+        turn = self._turns.get(fold(name))
         return turn is not None and turn.locked()
 
     async def open(self, name: str, may_make: bool = False) -> None:

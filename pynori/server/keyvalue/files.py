@@ -11,6 +11,7 @@ from pathlib import Path
 from pynori import limits
 from pynori.config import Settings
 from pynori.keyvalue.disk import LsmDisk
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.security.keys import Key
 
@@ -22,7 +23,10 @@ def folder_of(directory: Path, node_id: int, shard_count: int) -> Path:
 
 def has_former_files(directory: Path, node_id: int) -> bool:
     """Return whether a node has shards from the time before it got this raft id."""
-    return any(path.is_dir() and not path.name.startswith((".", f"{node_id:014x}-")) for path in directory.glob("*"))
+    return any(
+        filesystem.is_dir(path) and not path.name.startswith((".", f"{node_id:014x}-"))
+        for path in filesystem.glob(directory, "*")
+    )
 
 
 def open_disk(folder: Path | None, key: Key | None, settings: Settings) -> LsmDisk:

@@ -28,6 +28,7 @@ from pynori.errors import PynoriError
 from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.reforming import Revival, end_old_groups, is_in_doubt, reach_of
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
@@ -50,7 +51,7 @@ def open_and_assess(
         return open_disk(), FileAge.CURRENT
     evidence = gather_evidence(folder, _OWNER)
     has_promises = has_replicas and not is_alone
-    is_lost = has_replicas and not folder.exists()
+    is_lost = has_replicas and not filesystem.exists(folder)
     if is_lost or (has_promises and assess_closed_files(evidence) is FileAge.OLD):
         note_old_copy(folder.parent)
 
@@ -58,7 +59,7 @@ def open_and_assess(
     age = assess_files(evidence, disk.round_number) if has_promises else FileAge.CURRENT
     if age is FileAge.OLD:
         note_old_copy(folder.parent)
-    elif (folder.parent / _OLD_COPY).exists():
+    elif filesystem.exists(folder.parent / _OLD_COPY):
         age = FileAge.OLD
 
     disk.on_durable = HighWater(folder, _OWNER).note

@@ -23,6 +23,7 @@ from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.retention import Retention
 from pynori.cluster.model.keyvalue import SCHEDULES, Value
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
@@ -237,6 +238,6 @@ def _delete_expired(destination: Destination, mark: str, retention: Retention, n
     for chain in retention.expired(chains, now):
         destination.delete(chain.folder)
     if isinstance(destination, Folder):  # also delete the unfinished files of killed runs
-        for path in destination.path.glob(f"*.{mark}{snapshot_files.SUFFIX}{UNFINISHED_SUFFIX}"):
+        for path in filesystem.glob(destination.path, f"*.{mark}{snapshot_files.SUFFIX}{UNFINISHED_SUFFIX}"):
             if names.time_of(path.name) < now:
                 destination.delete(path.name)

@@ -22,6 +22,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import PynoriError
+from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.time.clock import Clock, wire_time
@@ -220,7 +221,7 @@ class Alerts:
 
     def load(self, lag_ms: float) -> None:
         """Load the alerts of the last run. `lag_ms` is how long it takes to detect a lag again after the start."""
-        if self._path is None or not self._path.exists():
+        if self._path is None or not filesystem.exists(self._path):
             return
         try:
             is_plain = self._path.read_bytes().startswith(b'{"Format"')  # it may be older than the master key

@@ -18,6 +18,7 @@ import msgspec
 
 import pynori
 from pynori.errors import CannotStart
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system.host import sync_file
 
@@ -37,7 +38,7 @@ class DataDirectory:
     def __init__(self, path: Path, lock: int) -> None:
         self.path = path
         self._lock = lock
-        self.is_new = not self.system.exists()  # no server has run on it
+        self.is_new = not filesystem.exists(self.system)  # no server has run on it
 
     @classmethod
     def acquire(cls, path: Path) -> DataDirectory:
@@ -104,7 +105,7 @@ def _take_lock(path: Path, lock: int) -> None:
 
 def _refuse_ravendb(path: Path) -> None:
     """Raise CannotStart for a directory of RavenDB, before anything is written into it."""
-    if (path / "System" / "Raven.voron").exists() and not (path / "System" / "data.pynori").exists():
+    if filesystem.exists(path / "System" / "Raven.voron") and not filesystem.exists(path / "System" / "data.pynori"):
         raise CannotStart(
             f"data directory {path} holds RavenDB's files, which Pynori cannot read. Use an empty directory, and "
             "import a dump from RavenDB."
@@ -114,7 +115,7 @@ def _refuse_ravendb(path: Path) -> None:
 def _check_format(path: Path) -> None:
     """Raise CannotStart if the directory has another format. A new one gets its file `PYNORI`."""
     format_file = path / "PYNORI"
-    if not format_file.exists():
+    if not filesystem.exists(format_file):
         temporary = path / "PYNORI.new"
         with temporary.open("w") as file:
             file.write(f"format {FORMAT}\ncreated by pynori {pynori.__version__}\n")

@@ -22,6 +22,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import CannotStart
+from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock, wire_time
@@ -109,7 +110,7 @@ class AuditLog(Service):
         A line that a crash or a full disk has cut short gets its newline, and stays in the chain.
         """
         self._folder.mkdir(0o700, parents=True, exist_ok=True)
-        newest = max((path for path in self._folder.glob(FILES) if path.stat().st_size), default=None)
+        newest = max((path for path in filesystem.glob(self._folder, FILES) if path.stat().st_size), default=None)
         self._previous = ""
         if newest is not None:
             with newest.open("a+b") as file:
@@ -122,7 +123,7 @@ class AuditLog(Service):
             self._previous = _hash(last_line)
 
     def _remove_before(self, name: str) -> None:
-        for path in self._folder.glob(FILES):
+        for path in filesystem.glob(self._folder, FILES):
             if path.name < name and not self._doubt():
                 path.unlink(missing_ok=True)
 

@@ -18,6 +18,7 @@ from pynori_core.storage import Env
 from pynori.cluster.consensus.store import encrypt_kept_copy, encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.replacement import REPLACING
 from pynori.runtime.reporting import log
 from pynori.runtime.system.cpu_time import output_within
@@ -60,10 +61,10 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
         from pynori.security.held import seal_held_file
 
         seal_held_file(directory.path, ring.system)
-        if directory.system.exists():
+        if filesystem.exists(directory.system):
             _encrypt_state(directory, ring.system)
         ring.note_system(is_encrypted=True)
-    if directory.system.exists() and not is_encrypted(directory.system):
+    if filesystem.exists(directory.system) and not is_encrypted(directory.system):
         raise CannotStart(f"{directory.system} is not encrypted, so it does not belong to {path}")
     try:
         encrypt_kept_copy(directory.system, ring.system)
@@ -101,7 +102,7 @@ def _encrypt_state(directory: DataDirectory, key: Key) -> None:
     except (EngineError, OSError) as error:
         with contextlib.suppress(EngineError):
             Env.open(directory.system, read_only=True).close()  # proves that the state needs no key
-            if not (directory.system / REPLACING).exists():
+            if not filesystem.exists(directory.system / REPLACING):
                 for name in FILES:
                     (directory.path / name).unlink()  # they get the keys of databases only after this step
         raise CannotStart(f"{directory.system} cannot be encrypted: {error}") from error

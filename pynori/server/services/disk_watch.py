@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import errno
 import functools
-import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -30,9 +29,10 @@ from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, lacks_space
+from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
-from pynori.runtime.system.host import allocate_file
+from pynori.runtime.system.host import allocate_file, disk_usage
 from pynori.runtime.time.backoff import Backoff
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -107,13 +107,13 @@ class DiskWatch(Service):
             if self.last is None:
                 raise
             return self.last  # the directory was deleted, which `FileWatch` reports
-        if space.refuse_bytes and not self._reserve.exists():
+        if space.refuse_bytes and not filesystem.exists(self._reserve):
             # The blocks of the reserve are not for documents: the file is made again first.
             return replace(space, refuse_bytes=space.refuse_bytes + limits.DISK_RESERVE_BYTES)
         return space
 
     def _measure_at(self, directory: Path) -> DiskSpace:
-        usage = shutil.disk_usage(directory)
+        usage = disk_usage(directory)
         settings = self._settings
         refuse_bytes = max(
             usage.total * settings.disk_free_refuse_percent // 100, settings.disk_free_refuse_megabytes * limits.MIB
@@ -243,13 +243,13 @@ class DiskWatch(Service):
 
     def _delete_reserve(self) -> None:
         """Delete the reserve file, to free its space."""
-        if self._reserve.exists():
+        if filesystem.exists(self._reserve):
             self._reserve.unlink()
             log.warn("disk", f"the disk is full: the reserve of {limits.DISK_RESERVE_BYTES:,} bytes is used up")
 
     def _create_reserve(self) -> None:
         """Create the reserve file, if it is missing and there is space for it."""
-        if self._reserve.exists():
+        if filesystem.exists(self._reserve):
             return
         temporary = self._reserve.with_suffix(".new")
         try:

@@ -156,7 +156,7 @@ class FileWatch(Service):
                 with contextlib.suppress(PynoriError):  # it is being closed
                     handed_over, progress = opened.database.write_counts()
                     writer = self._writers[opened] = known.get(opened) or _Writer(folder, 0, progress, now_ms)
-                    writer.index_folder = writer.index_folder or self._databases.files.index_path(opened.name)
+                    writer.index_folder = writer.index_folder or self._databases.files.index_path_of(folder)
                     self._follow(writer, handed_over, progress, now_ms)
         self._follow(self._system, driver.rounds_begun, driver.rounds_written, now_ms)
         # A probe never waits for a thread, or its age would say nothing about the disk. One thread is kept for the

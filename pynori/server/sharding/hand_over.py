@@ -15,7 +15,6 @@ A *fence* is the state just before the switch, in which a source holds new reque
 from __future__ import annotations
 
 import asyncio
-import shutil
 from contextlib import suppress
 from functools import partial
 
@@ -27,6 +26,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, DiskFull, OperationFailed, PynoriError, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
+from pynori.runtime.system.host import disk_usage
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.sharding.feeds import feeds, successors
 from pynori.server.parts.tenants.size import pages_bytes
@@ -76,7 +76,7 @@ async def report(opened: OpenDatabase) -> Report:
         document_count=database.document_count(),
         size_bytes=database.size_bytes(),
         used_bytes=pages_bytes(database.store.environment()),
-        free_bytes=None if database.directory is None else shutil.disk_usage(database.directory).free,
+        free_bytes=None if database.directory is None else disk_usage(database.directory).free,
         has_all_documents=opened.holds.has_all_documents,
     )
 

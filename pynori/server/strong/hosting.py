@@ -23,6 +23,7 @@ from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
 from pynori.keyvalue.types import HostOptions
+from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.keyvalue.files import folder_of, open_disk
@@ -82,7 +83,7 @@ class Hosting:
         folder = None if around.directory is None else folder_of(around.directory, node_id, strong.GROUPS_MAX)
         note = None if folder is None else folder.parent.with_name(SYSTEM) / f"strong-logs-{node_id:014x}"
         open_files = partial(open_disk, folder, around.key, around.settings)
-        was_used = any(path is not None and path.exists() for path in (note, folder))
+        was_used = any(path is not None and filesystem.exists(path) for path in (note, folder))
         disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, was_used, driver.is_alone)
         if may_be_snapshot and not was_used and age is FileAge.CURRENT:
             age = FileAge.REBOOTED
@@ -122,7 +123,7 @@ class Hosting:
         """Return whether the open files were deleted, truncated or moved away. Blocks."""
         if self.folder is None:
             return False
-        return not self.folder.exists() or any(is_lost for _, _, is_lost in check_open_files(self.folder))
+        return not filesystem.exists(self.folder) or any(is_lost for _, _, is_lost in check_open_files(self.folder))
 
     def follow_nodes(self) -> None:
         """Tell the host where the other nodes are, which of them have failed, and whether this node's files are old."""

@@ -549,8 +549,8 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.server.server.DataDirectory", HeldDirectory),
         mock.patch.object(Database, "last_etag", _stirred(Database.last_etag)),
         mock.patch.object(Database, "change_vector", _stirred(Database.change_vector)),
-        mock.patch("pynori.server.services.disk_watch.shutil", SimpleNamespace(disk_usage=_disk_usage)),
-        mock.patch("pynori.server.sharding.hand_over.shutil", SimpleNamespace(disk_usage=_disk_usage)),
+        mock.patch("pynori.server.services.disk_watch.disk_usage", _disk_usage),
+        mock.patch("pynori.server.sharding.hand_over.disk_usage", _disk_usage),
     ):
         try:
             yield

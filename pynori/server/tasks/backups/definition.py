@@ -10,7 +10,6 @@ and again for each backup.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -24,6 +23,7 @@ from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model.records import is_encrypted
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
+from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.system.extras import require_extra
 from pynori.runtime.system.host import is_within
 from pynori.runtime.time.durations import timespan_text
@@ -284,10 +284,10 @@ class Places:
             raise InvalidArgument(
                 f"the folder must be an absolute path unless Backup.LocalRootPath is set, got {text[:200]!r}"
             )
-        path = _real_path(requested if root is None else root / requested)
-        if root is not None and not path.is_relative_to(_real_path(root)):
+        path = resolve(requested if root is None else root / requested)
+        if root is not None and not path.is_relative_to(resolve(root)):
             raise InvalidArgument(f"the folder {text[:200]!r} is outside Backup.LocalRootPath")
-        if not self._settings.run_in_memory and is_within(path, _real_path(self._settings.data_dir)):
+        if not self._settings.run_in_memory and is_within(path, resolve(self._settings.data_dir)):
             raise InvalidArgument(f"the folder {text[:200]!r} is in the data directory and would be lost with it")
         return path
 
@@ -297,8 +297,4 @@ class Places:
         if root is None or list(configuration.destinations) != [LOCAL]:
             return False
         text = configuration.destinations[LOCAL]["FolderPath"]
-        return ".." not in Path(text.strip()).parts and self.folder(text).is_relative_to(_real_path(root) / database)
-
-
-def _real_path(path: Path) -> Path:
-    return Path(os.path.realpath(path))
+        return ".." not in Path(text.strip()).parts and self.folder(text).is_relative_to(resolve(root) / database)

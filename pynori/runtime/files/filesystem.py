@@ -1,0 +1,69 @@
+"""Asks what is on a disk, and raises OSError if the disk cannot tell.
+
+In newer Pythons, the methods of `Path` with the same names report any failure as a missing file. One I/O error could
+then make a caller delete journals that it has not copied, or open a database without its rules. These functions behave
+as those methods do in Python 3.11, and `tests/test_style.py` makes the package use them.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+_LEADS_NOWHERE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+
+def exists(path: Path, *, follow_symlinks: bool = True) -> bool:
+    return _mode(path, follow_symlinks) != 0
+
+
+def is_dir(path: Path) -> bool:
+    return stat.S_ISDIR(_mode(path))
+
+
+def is_file(path: Path) -> bool:
+    return stat.S_ISREG(_mode(path))
+
+
+def is_symlink(path: Path) -> bool:
+    return stat.S_ISLNK(_mode(path, follow_symlinks=False))
+
+
+def glob(directory: Path, pattern: str) -> list[Path]:
+    """Return the paths below a directory that match a pattern. `**/` stands for any number of folders, but no links.
+
+    Folders that are missing or closed to this user, such as `lost+found`, count as empty.
+    """
+    first, _, rest = pattern.partition("/")
+    names = _list_names(directory)
+    if first == "**":
+        folders = [directory / name for name in names if not is_symlink(directory / name)]
+        return glob(directory, rest) + [path for folder in folders for path in glob(folder, pattern)]
+    matches = [directory / name for name in names if fnmatchcase(name, first)]
+    if not rest:
+        return matches
+    return [path for folder in matches for path in glob(folder, rest)]
+
+
+def _list_names(directory: Path) -> list[str]:
+    try:
+        return os.listdir(directory)
+    except OSError as error:
+        if error.errno in _LEADS_NOWHERE or isinstance(error, PermissionError):
+            return []
+        raise
+
+
+def _mode(path: Path, follow_symlinks: bool = True) -> int:
+    """Return the type and the permissions of a file, or 0 if there is none."""
+    try:
+        return os.stat(path, follow_symlinks=follow_symlinks).st_mode
+    except ValueError:  # No file can have such a name.
+        return 0
+    except OSError as error:
+        if error.errno in _LEADS_NOWHERE:
+            return 0
+        raise
