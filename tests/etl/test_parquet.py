@@ -19,12 +19,14 @@ import pytest
 from click.testing import CliRunner
 
 from pynori import limits
-from pynori.backup.destinations import Bucket
+from pynori.backup.destinations import Bucket, Folder
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
 from pynori.cluster.state import ClusterState
-from pynori.errors import Unavailable
+from pynori.errors import StorageFailed, Unavailable
+from pynori.etl.targets.parquet_folders import claim_partition
 from pynori.server.tasks.etl.pipeline import Pipeline
+from tests.folding_file_system import mounted
 from tests.waiting import wait_until
 
 MANUAL = Path(__file__).parents[2] / "docs/etl-parquet.md"
@@ -282,3 +284,18 @@ def test_a_property_that_is_also_a_partition_is_read_by_all_readers(db, tmp_path
     assert current(tmp_path, "city, year") == [("x y", 2025), ("z", 2026)]
     for frame in (polars.read_parquet(tmp_path / "Orders"), pandas.read_parquet(tmp_path / "Orders")):
         assert list(zip(frame["city"], frame["year"], strict=True)) == [("x y", 2025), ("z", 2026)]
+
+
+def test_partitions_that_differ_in_case_keep_their_rows_where_folders_do_not(db, tmp_path):
+    cities = sorted(["Oslo", "oslo", "OSLO", "oSLO", "Århus", "ÅRHUS"])
+    for number, city in enumerate(cities):
+        db.put(f"orders/{number}", City=city, Total=1)
+    with mounted(tmp_path / "storage", tmp_path / "volume") as volume:
+        to_folder(db, volume / "out", BY_CITY)
+        db.settle()
+        with pytest.raises(StorageFailed, match="differs only in case"):
+            claim_partition(Folder(volume / "out"), "orders/city=Oslo")
+    out = tmp_path / "storage/out"
+    assert rows(out, "city") == [(city,) for city in cities]
+    assert sorted(polars.read_parquet(out / "Orders", hive_partitioning=True)["city"]) == cities
+    assert sorted(pandas.read_parquet(out / "Orders")["city"]) == cities

@@ -32,6 +32,7 @@ from pynori.etl.script import LOAD, TRANSFORMATION, Entry, Failed, Load
 from pynori.etl.targets import parquet_columns
 from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
 from pynori.etl.targets.parquet_columns import INTEGER, STRING, TYPES, Row, Types
+from pynori.etl.targets.parquet_folders import claim_partition
 from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.scheduling import jobs
@@ -267,7 +268,8 @@ class ParquetTarget(Target):
         content = parquet_columns.file_of(types, rows)
         for destination in self._destinations:
             jobs.check()
-            with destination.write(f"{folder}/{self.sequence:012}-{writer}{_ENDINGS[self._format]}") as file:
+            path = claim_partition(destination, folder) if isinstance(destination, Folder) else folder
+            with destination.write(f"{path}/{self.sequence:012}-{writer}{_ENDINGS[self._format]}") as file:
                 file.write(content)
 
     # ---- version 2
