@@ -167,9 +167,8 @@ def paths_of_secret(secret: bytes) -> Iterator[tuple[str, str]]:
         with _pipe_with(secret) as first, _pipe_with(secret) as second:
             yield first, second
         return
-    if hasattr(os, "memfd_create"):  # not in a Python that was built for an old C library
-        descriptor = os.memfd_create("credential")
-    else:
+    descriptor = offer_memory_file("credential")
+    if descriptor is None:
         descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_WRONLY, 0o600)
     with open(descriptor, "wb", buffering=0) as file:
         file.write(secret)
@@ -359,6 +358,7 @@ def _listening_sockets(port: int) -> set[str]:
 
 # ---------------------------------------------------------------- processes and threads
 
+_MFD_CLOEXEC = 1
 _MACOS_OPEN_MAX = 10_240  # the most that setrlimit and poll always accept
 _MACOS_USAGE = struct.Struct("=16xQQ32xQQ16x")  # `rusage_info_v0`
 _THREAD_STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "stopped", "t": "traced"}
@@ -455,9 +455,11 @@ def descriptor_of(process_id: int, *targets: str) -> Path | None:
 
 def offer_memory_file(name: str) -> int | None:
     """Open a file in memory that other processes can find by its name, or return None if the system has none."""
-    with contextlib.suppress(OSError, AttributeError):
-        return os.memfd_create(name) if IS_LINUX else None
-    return None
+    # A Python that was built for an old C library, as conda's is, lacks `os.memfd_create`.
+    if not IS_LINUX or not hasattr(_libc(), "memfd_create"):
+        return None
+    descriptor: int = _libc().memfd_create(name.encode(), _MFD_CLOEXEC)
+    return None if descriptor < 0 else descriptor
 
 
 def find_memory_file(process_id: int, name: str) -> Path | None:
