@@ -6,6 +6,7 @@
 import asyncio
 import json
 import shutil
+import threading
 from functools import partial
 from pathlib import Path
 
@@ -176,9 +177,15 @@ def test_priority_orders_index_batches_and_the_turns_of_long_work(monkeypatch) -
     async def steps() -> None:
         threads, order = IndexThreads(), []
         batches = [("Low", "Normal"), ("Low", "High"), ("Normal", "Normal"), ("High", "Low")]  # database, index
-        await asyncio.gather(
-            *(threads.run(partial(order.append, batch), batch[1], None, batch[0]) for batch in batches)
-        )
+        all_submitted = threading.Event()
+
+        def run_batch(batch) -> None:
+            all_submitted.wait()
+            order.append(batch)
+
+        runs = asyncio.gather(*(threads.run(partial(run_batch, batch), batch[1], None, batch[0]) for batch in batches))
+        asyncio.get_running_loop().call_soon(all_submitted.set)
+        await runs
         threads.close()
         assert order == [batches[0], *reversed(batches[1:])]
 
