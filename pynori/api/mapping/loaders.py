@@ -93,7 +93,7 @@ def _native_loader(kind: Any) -> Loader | None:
         return None
     try:
         return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
-    except TypeError:  # a union that msgspec cannot tell apart, or an InitVar
+    except (TypeError, RecursionError):  # a union that msgspec cannot tell apart, an InitVar, or a recursive alias
         return None
 
 
@@ -198,7 +198,7 @@ def _loader_by_parts(kind: Any) -> Loader:
         return lambda text: container_type(
             loader_at(index if is_fixed else 0)(bytes(raw)) for index, raw in enumerate(_items(text))
         )
-    return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
+    return msgspec.json.Decoder(Any if origin is Any else kind, dec_hook=_from_plain).decode
 
 
 def _array_of(values: Any, dtype: Any) -> Any:

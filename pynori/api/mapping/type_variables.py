@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import sys
-from types import SimpleNamespace
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, ForwardRef, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from pynori.api.mapping.inspection import annotations_of
 
 Bindings = dict[Any, Any]  # the annotation for each type variable
+_ALIASES_CACHED = 1_024
+_JSON_TYPES = (str, int, float, bool, None, NoneType, list, dict, Sequence, Mapping, Union, UnionType, Any)
 
 
 def is_alias(kind: Any) -> bool:
@@ -20,11 +24,30 @@ def expand(kind: Any) -> Any:
     if hasattr(kind, "__supertype__"):
         return kind.__supertype__
     if is_alias(kind):
-        return kind.__value__
+        return _definition_of(kind)
     origin: Any = get_origin(kind)
     if origin and is_alias(origin) and not _has_alias(origin.__value__):  # A recursive one would have no end.
         return bind(origin.__value__, dict(zip(origin.__type_params__, get_args(kind), strict=False)))
     return kind
+
+
+@lru_cache(_ALIASES_CACHED)
+def _definition_of(alias: Any) -> Any:
+    """Return what an alias stands for. One that contains itself may describe only plain JSON, and counts as Any."""
+    parts = [alias.__value__]
+    for part in parts:  # The list grows.
+        inner = (part.__value__,) if is_alias(part) else get_args(part)
+        parts += [kind for kind in inner if not any(kind is known for known in parts)]
+    if not any(part is alias for part in parts):
+        return alias.__value__
+    for part in parts:
+        has_other_keys = get_origin(part) in (dict, Mapping) and get_args(part)[:1] != (str,)
+        if has_other_keys or not (is_alias(part) or (get_origin(part) or part) in _JSON_TYPES):
+            raise TypeError(
+                f"the alias {alias} contains itself, so it must consist of JSON's types, got {part}. "
+                "Use a class that contains itself."
+            )
+    return Any
 
 
 def _has_alias(kind: Any) -> bool:
