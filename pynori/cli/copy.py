@@ -90,6 +90,8 @@ def _refuse_used_target(source: Backend, target: Backend, target_name: str) -> N
     """Raise AlreadyExists if the target has ever been written to, as by a copy that was killed without a word."""
     if not read_parcel(target.parcel_after(0)).last_etag:
         return
+    if source.database_id() == target.database_id():
+        raise AlreadyExists(f"{target_name} is the source itself, or has its files, so nothing was copied")
     raise AlreadyExists(
         f"{target_name} has already been written to, so nothing was copied. "
         f"Documents: {_count_documents(source):,} in the source, {_count_documents(target):,} in the target.\n"

@@ -7,6 +7,7 @@ a folder that the storage engine opens: a database, one of its indexes, or the c
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,10 +19,17 @@ from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.errors import PynoriError
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import PUT_ASIDE
+from pynori.runtime.files.folder_names import resolve
+from pynori.runtime.files.folders import DATA_FILE, JOURNALS_OWNER, PUT_ASIDE
 from pynori.runtime.system.host import sync_file
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+# An environment has the first of these, a data directory the second, and a folder of journals the third.
+_SIGNS_OF_DATA = (DATA_FILE, "PYNORI", f"{JOURNALS_OWNER}/{DATA_FILE}")
+_OWN_FILE = re.compile(
+    r".+\.(pynori|sealed|sealed\.copy)|journal\.[0-9a-f]{16}|PYNORI|lock"
+    r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|respelled\.1|run)\.json"
+)
 
 
 def environments(directory: Path) -> list[Path]:
@@ -79,6 +87,13 @@ def using(path: Path) -> Iterator[None]:
         end(exit_codes.FAILED, f"{path}: {error}")
 
 
+def _refuse_database_file(output: Path) -> None:
+    """End the program if an output would take the place of a file of a database or a data directory."""
+    path = resolve(output)
+    if _OWN_FILE.fullmatch(path.name) and any(filesystem.is_file(path.parent / sign) for sign in _SIGNS_OF_DATA):
+        end(exit_codes.FAILED, f"{output} belongs to a database, and must not be overwritten. Choose another output.")
+
+
 @contextmanager
 def whole_file(path: Path) -> Iterator[BinaryIO]:
     """A file to write. It gets its name at the end, and a failure leaves nothing of it behind."""
@@ -86,6 +101,7 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
         with path.open("wb") as file:
             yield file
         return
+    _refuse_database_file(path)
     path = path.resolve()
     temporary = path.with_name(path.name + ".new")
     file = temporary.open("wb")

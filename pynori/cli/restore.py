@@ -152,6 +152,7 @@ def _filter_points(points: list[RestorePoint], database: str | None, before: dat
     if not named:
         database_names = ", ".join(sorted({point.database_name for point in points}))
         raise BackupDoesNotExist(f"there are backups of {database_names}, but none of {database}")
+    named = [point for point in named if point.database_name == database] or named  # An exact spelling comes first.
     if before is None:
         return named
     if not (early := [point for point in named if UNKNOWN_TIME < point.date_time < before]):

@@ -24,7 +24,7 @@ from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folder_names import find_folder, owner_of
+from pynori.runtime.files.folder_names import find_folder, owner_of, resolve
 from pynori.runtime.files.folders import PUT_ASIDE, finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import Rand
@@ -120,8 +120,10 @@ class DatabaseFiles:
 
     async def _open(self, name: str, path: Path) -> Database:
         if not filesystem.exists(path):
+            similar = resolve(path.with_name(name))
+            hint = "" if path.name == name else f", and {similar.name} is spelled otherwise than the database"
             raise DatabaseLoadFailure(
-                f"the files of database '{name}' are missing: there is no folder {path}. "
+                f"the files of database '{name}' are missing: there is no folder {path}{hint}. "
                 "If they are lost, copy them from another member with `pynori database repair`, or restore a backup."
             )
         return await Database.open(path, name, self._options_now(name), clock=self._clock)

@@ -1,0 +1,52 @@
+"""A path that is given by mistake costs no data."""
+
+import pytest
+from click.testing import CliRunner
+
+import pynori
+from pynori.cli.main import Verbs
+
+WRITING_COMMANDS = [
+    "salvage shop --out",
+    "export --folder shop --output",
+]
+
+
+@pytest.fixture(autouse=True)
+def shop(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pynori.open("shop") as db:
+        db.put("notes/1", {"text": "kept"})
+    yield
+    with pynori.open("shop") as db:
+        assert db.get("notes/1")["text"] == "kept"
+
+
+def run(command):
+    return CliRunner().invoke(Verbs(), command.split())
+
+
+@pytest.mark.parametrize("command", WRITING_COMMANDS)
+def test_an_output_does_not_replace_a_file_of_a_database(tmp_path, command):
+    (tmp_path / "link").symlink_to("shop/data.pynori")
+    journal = next((tmp_path / "shop").glob("journal.*"))
+    for output in ("shop/data.pynori", f"shop/{journal.name}", "shop/indexes.json", "link"):
+        result = run(f"{command} {output}")
+        assert result.exit_code == 1 and "belongs to a database" in result.output, result.output
+    for output in ("shop/notes.jsonl", "shop/notes.jsonl", "indexes.json"):
+        assert run(f"{command} {output}").exit_code == 0
+
+
+def test_a_copy_onto_its_source_does_not_advise_deleting_that():
+    result = run("copy shop ./shop")
+    assert result.exit_code != 0
+    assert "is the source itself" in result.output and "delete" not in result.output
+
+
+def test_a_restore_tells_apart_names_that_differ_in_case():
+    with pynori.open("newer/Shop") as db:
+        db.put("notes/1", {"text": "newer"})
+    for command in ("backup shop backups", "backup newer/Shop backups", "restore backups again --database shop"):
+        assert run(command).exit_code == 0
+    with pynori.open("again") as db:
+        assert db.get("notes/1")["text"] == "kept"
