@@ -24,7 +24,7 @@ from pynori.client.tls import variable_of
 from pynori.errors import AlreadyExists, PynoriError
 from pynori.runtime.net.address import SERVER
 from pynori.runtime.reporting.commands import format_command
-from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.extras import require_certificate_support
 from pynori.security.files import write_private
 
 ROUTE = "/admin/certificates"
@@ -220,7 +220,7 @@ def _registered(client: HttpClient) -> list[dict[str, Any]]:
 def _working_on_files() -> Iterator[None]:
     """End the program when the extra is missing, or a file cannot be used."""
     try:
-        require_extra("security", "This command")
+        require_certificate_support("This command")
         yield
     except (PynoriError, OSError) as error:
         code = exit_codes.CONFLICT if isinstance(error, AlreadyExists | FileExistsError) else exit_codes.FAILED

@@ -13,7 +13,7 @@ from pathlib import Path
 from pynori.api.options import Options
 from pynori.errors import BadRequest, InvalidArgument
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.extras import require_certificate_support
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.files import pem_blocks, read_file, unwrapped
 
@@ -90,7 +90,7 @@ def _showing(certificate: Path, key: Path | None, password: str | None) -> ssl.S
         refusal = InvalidArgument(f"{certificate} cannot be used: {error}")
     # The extra reads more forms, and tells more exactly what is wrong.
     try:
-        require_extra("security", f"{certificate} is not a PEM file, and reading a PFX file")
+        require_certificate_support(f"{certificate} is not a PEM file, and reading a PFX file")
     except BadRequest as missing:
         raise (refusal if b"-----BEGIN" in contents[0] else missing) from None
     from pynori.security.credentials import load_credential

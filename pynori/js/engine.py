@@ -196,7 +196,7 @@ STACK_OVERFLOW = "RangeError: Maximum call stack size exceeded"
 
 
 @cache
-def _load_engine() -> None:
+def load_engine() -> None:
     """Load the library of quickjs-ng. This waits for the first script, since many processes never run one."""
     module = find_spec("_quickjs")
     if module is None or module.origin is None:
@@ -239,7 +239,7 @@ class ScriptContext:
 
     def _start(self, kind: str, texts: Sequence[NullSafe], source_count: int, limits: ScriptLimits) -> None:
         """Create the interpreter and compile the program. `texts` has `source_count` sources, and then the names."""
-        _load_engine()
+        load_engine()
         self._texts = texts
         self._interpreter = Interpreter(limits.stack_size_bytes, min(limits.memory_size_bytes, self._memory_max))
         try:

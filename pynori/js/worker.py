@@ -46,6 +46,7 @@ from pynori.js.engine import (
     ScriptLimits,
     ScriptTooSlow,
     definition_error,
+    load_engine,
 )
 from pynori.limits import (
     MIB,
@@ -142,6 +143,7 @@ class ScriptWorker:
     """The parent's handle on one child process. `check` is called during waits, and raises to abort them."""
 
     def __init__(self, limits: ScriptLimits, check: Callable[[], None] = jobs.check) -> None:
+        load_engine()  # In the child, an unusable library would look like the fault of a script.
         self._check = check
         self._unread = b""  # bytes that were read from the pipe but not yet consumed
         self._charged_ms: float | None = None  # the CPU time that jobs have paid for; None: it is still starting

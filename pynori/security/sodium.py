@@ -41,8 +41,10 @@ _VECTOR_TAG = bytes.fromhex("c0875924c1c7987947deafd8780acf49")
 def sodium() -> ModuleType:
     """PyNaCl's bindings. Raises: BadRequest when they are not installed."""
     require_extra("security", "Encryption")
-    from nacl import bindings
-
+    try:
+        from nacl import bindings
+    except ImportError as error:
+        raise BadRequest(explain_unusable(["pynacl"], "encryption", error)) from None
     return bindings
 
 

@@ -34,7 +34,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.metrics import Metrics
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.extras import require_certificate_support
 from pynori.runtime.system.rand import Rand, SystemRand
 from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.security.key_ring import KeyRing
@@ -466,7 +466,7 @@ def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
     if not settings.secured:
         return None
     try:
-        require_extra("security", "Security.Certificate.Path")
+        require_certificate_support("Security.Certificate.Path")
     except BadRequest as error:
         raise CannotStart(error.message) from None
     from pynori.security.node import NodeTls

@@ -20,7 +20,7 @@ from pynori.http import listen
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.loop_thread import LoopThread
-from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.extras import require_certificate_support
 from pynori.server.server import Server
 
 # The tests share this process with the server, and may keep it from running for seconds.
@@ -57,7 +57,7 @@ class LocalServer(Closing):
             self._started = started.pop_all()
 
     def _make_certificates(self, folder: Path) -> Settings:
-        require_extra("security", "A secured server")
+        require_certificate_support("A secured server")
         from pynori.security.starter_set import StarterSet
 
         files = StarterSet(folder)

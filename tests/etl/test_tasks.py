@@ -204,3 +204,18 @@ def test_the_command_keeps_the_tables_of_a_task_those_of_its_script(db, table):
     db.put("orders/1", N=1)
     wait_until(lambda: table.execute("SELECT * FROM u") == [("orders/1", 2)])
     assert numbers(table) == [1]
+
+
+def test_documents_wait_while_the_script_library_is_unusable(db, sqlite, monkeypatch):
+    def fail(self):
+        raise ImportError("quickjs-ng lacks what JavaScript needs")
+
+    sqlite.execute("CREATE TABLE Orders (Id TEXT, City TEXT)")
+    db.define_sql(sqlite.url, "loadToOrders({ City: this.City.replace(/O/, 'o') })", "Orders")
+    db.settle()
+    with monkeypatch.context() as patch:
+        patch.setattr("pynori.js.worker.ScriptWorkers._take", fail)
+        db.put("orders/1", City="Oslo")
+        assert "quickjs-ng" in db.error()
+    wait_until(lambda: sqlite.execute("SELECT City FROM Orders") == [("oslo",)])
+    assert db.failures() == {}

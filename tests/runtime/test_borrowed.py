@@ -46,7 +46,20 @@ from cryptography.hazmat.bindings.openssl.binding import Binding
 del Binding.lib.SSL_VERIFY_PEER
 import pynori.security.server_contexts
 """
+BROKEN_PYNACL = """
+sys.modules["nacl._sodium"] = None
+from pynori.security.sodium import install_cipher
+install_cipher()
+"""
+BROKEN_CRYPTOGRAPHY = """
+sys.modules["cryptography.hazmat.bindings._rust"] = None
+from pynori.runtime.system.extras import require_certificate_support
+require_certificate_support("TLS")
+"""
 CASES = {
+    "quickjs-ng in a child": (QUICKJS.replace("split('').reverse().join()", "replace(/O/, '')"), "JS_GetVersion"),
+    "pynacl broken": (BROKEN_PYNACL, "nacl._sodium"),
+    "cryptography broken": (BROKEN_CRYPTOGRAPHY, "_rust"),
     "lz4": (LZ4, "LZ4_compress_default"),
     "quickjs-ng": (QUICKJS, "JS_GetVersion"),
     "ngh2": (NGH2, "function nghttp2_"),
@@ -55,9 +68,10 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("package", CASES)
-def test_the_error_names_the_package_and_a_version_that_works(package: str) -> None:
-    program, missing = CASES[package]
+@pytest.mark.parametrize("case", CASES)
+def test_the_error_names_the_package_and_a_version_that_works(case: str) -> None:
+    package = case.partition(" ")[0]
+    program, missing = CASES[case]
     process = subprocess.run([sys.executable, "-c", PRELUDE + program], cwd=ROOT, capture_output=True, text=True)
     assert process.returncode == 1
     message = process.stderr.splitlines()[-1]

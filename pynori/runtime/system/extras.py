@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from importlib import import_module
 from importlib.util import find_spec
 
 from pynori.errors import BadRequest
@@ -20,3 +21,14 @@ def require_extra(extra: str, purpose: str) -> None:
     for module in EXTRAS[extra]:
         if find_spec(module) is None:
             raise BadRequest(f"{purpose} needs a library that is not installed: pip install 'pynori[{extra}]'")
+
+
+def require_certificate_support(purpose: str) -> None:
+    """Raise BadRequest unless the extra `security` is installed, and its `cryptography` can read certificates."""
+    require_extra("security", purpose)
+    try:
+        _ = import_module("cryptography.x509").Certificate.not_valid_before_utc  # Old versions lack it.
+    except (ImportError, AttributeError) as error:
+        from pynori.runtime.system.borrowed import explain_unusable  # A client does not otherwise need ctypes.
+
+        raise BadRequest(explain_unusable(["cryptography", "pyopenssl"], "TLS", error)) from None
