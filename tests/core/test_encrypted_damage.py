@@ -160,7 +160,7 @@ def lose_a_page_without_mappings(folder: Path) -> None:
     env.close()
 
 
-@pytest.mark.skipif("PYNORI_VARIANT" in os.environ, reason="a sanitizer cannot work without new mappings")
+@pytest.mark.skipif("ASAN_OPTIONS" in os.environ, reason="a sanitizer cannot work without new mappings")
 @pytest.mark.skipif(MAPPINGS_MAX > 1 << 20, reason="vm.max_map_count is too high to be reached")
 def test_a_loss_does_not_end_a_process_that_has_used_up_its_mappings(env: Env, tmp_path: Path) -> None:
     env.close()

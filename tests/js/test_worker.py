@@ -175,7 +175,7 @@ def test_without_exit_statuses_the_cpu_time_tells_who_is_at_fault(workers, monke
     assert isinstance(outcome, JavaScriptError) and "killed" in outcome.message
 
 
-@pytest.mark.skipif("PYNORI_VARIANT" in os.environ, reason="a sanitizer has an allocator of its own")
+@pytest.mark.skipif("ASAN_OPTIONS" in os.environ, reason="a sanitizer has an allocator of its own")
 def test_a_call_is_not_blamed_for_memory_that_the_system_refuses() -> None:
     """The script has the usual time, because a slow machine needs more than the fixture's to fill 30 MB."""
     program = Program("patch", ("this.n = 'x'.repeat(30000000).length",))
