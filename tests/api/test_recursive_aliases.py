@@ -2,6 +2,7 @@
 
 import dataclasses
 import sys
+import types
 from decimal import Decimal
 
 import msgspec
@@ -41,3 +42,13 @@ def test_json_is_stored_and_queried(library):
 def test_another_type_in_the_alias_is_named():
     with pynori.open("mem://") as db, pytest.raises(InvalidArgument, match=r"Tree contains itself.*Decimal"):
         db.collection(MODELS["dataclass"](alias_of("Decimal | list[Tree]")))
+
+
+def test_an_alias_beside_a_class_does_not_concern_it(monkeypatch):
+    module = types.ModuleType("beside_an_alias")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    source = "import msgspec\ntype Blobs = bytes | list[Blobs]\nclass Note(msgspec.Struct): text: str"
+    exec(source, vars(module))
+    with pynori.open("mem://") as db:
+        notes = db.collection(module.Note)
+        assert notes.get(notes.put(module.Note("kept"))).text == "kept"

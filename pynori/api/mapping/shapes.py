@@ -28,7 +28,7 @@ from pynori.api.mapping.forward_references import complete_inner_models, is_comp
 from pynori.api.mapping.history import refuse_as_default, split_annotation, split_notes
 from pynori.api.mapping.inspection import annotations_of
 from pynori.api.mapping.naming_rules import with_derived_names
-from pynori.api.mapping.type_variables import bind, bind_field, bind_subclass, expand, is_alias
+from pynori.api.mapping.type_variables import bind, bind_field, bind_subclass, expand, is_alias, refuse_endless_alias
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
 from pynori.runtime.system.imports import loaded
@@ -413,6 +413,7 @@ def dtype_of(kind: Any) -> Any:
 def types_within(kind: Any, seen: set[Shape] | None = None) -> Iterator[Any]:
     """Yield a type, and recursively the types of everything that its values may contain."""
     seen = set() if seen is None else seen
+    refuse_endless_alias(kind)
     kind = bare(kind)
     yield kind
     inner = [] if get_origin(kind) is Literal or is_array(kind) else list(get_args(kind))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, ForwardRef, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -20,34 +21,49 @@ def is_alias(kind: Any) -> bool:
 
 
 def expand(kind: Any) -> Any:
-    """Return the definition of a `NewType` or an alias, and any other annotation as it is."""
+    """Return the definition of a `NewType` or an alias, and any other annotation as it is.
+
+    An alias of plain JSON that contains itself counts as Any.
+    """
     if hasattr(kind, "__supertype__"):
         return kind.__supertype__
     if is_alias(kind):
-        return _definition_of(kind)
+        cycle = _parts_of_cycle(kind)
+        return Any if cycle and all(map(_is_json_type, cycle)) else kind.__value__
     origin: Any = get_origin(kind)
     if origin and is_alias(origin) and not _has_alias(origin.__value__):  # A recursive one would have no end.
         return bind(origin.__value__, dict(zip(origin.__type_params__, get_args(kind), strict=False)))
     return kind
 
 
-@lru_cache(_ALIASES_CACHED)
-def _definition_of(alias: Any) -> Any:
-    """Return what an alias stands for. One that contains itself may describe only plain JSON, and counts as Any."""
-    parts = [alias.__value__]
-    for part in parts:  # The list grows.
-        inner = (part.__value__,) if is_alias(part) else get_args(part)
-        parts += [kind for kind in inner if not any(kind is known for known in parts)]
-    if not any(part is alias for part in parts):
-        return alias.__value__
-    for part in parts:
-        has_other_keys = get_origin(part) in (dict, Mapping) and get_args(part)[:1] != (str,)
-        if has_other_keys or not (is_alias(part) or (get_origin(part) or part) in _JSON_TYPES):
+def refuse_endless_alias(kind: Any) -> None:
+    """Raise TypeError for an alias that contains itself, unless it describes plain JSON."""
+    if not is_alias(kind):
+        return
+    for part in _parts_of_cycle(kind):
+        if not _is_json_type(part):
             raise TypeError(
-                f"the alias {alias} contains itself, so it must consist of JSON's types, got {part}. "
+                f"the alias {kind} contains itself, so it must consist of JSON's types, got {part}. "
                 "Use a class that contains itself."
             )
-    return Any
+
+
+@lru_cache(_ALIASES_CACHED)
+def _parts_of_cycle(alias: Any) -> tuple[Any, ...]:
+    """Return all annotations within an alias that contains itself, and none for any other alias."""
+    parts = [alias.__value__]
+    for part in parts:  # The list grows.
+        with suppress(NameError):  # Whoever needs that part reports it.
+            inner = (part.__value__,) if is_alias(part) else get_args(part)
+            parts += [kind for kind in inner if not any(kind is known for known in parts)]
+    return tuple(parts) if any(part is alias for part in parts) else ()
+
+
+def _is_json_type(kind: Any) -> bool:
+    """Return whether the outermost level of an annotation is read from JSON without a conversion."""
+    if get_origin(kind) in (dict, Mapping):
+        return get_args(kind)[:1] == (str,)
+    return is_alias(kind) or (get_origin(kind) or kind) in _JSON_TYPES
 
 
 def _has_alias(kind: Any) -> bool:
