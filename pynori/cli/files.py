@@ -28,7 +28,7 @@ DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=F
 _SIGNS_OF_DATA = (DATA_FILE, "PYNORI", f"{JOURNALS_OWNER}/{DATA_FILE}")
 _OWN_FILE = re.compile(
     r".+\.(pynori|sealed|sealed\.copy)|journal\.[0-9a-f]{16}|PYNORI|lock"
-    r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|respelled\.1|run)\.json"
+    r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|run)\.json"
 )
 
 

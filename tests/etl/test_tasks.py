@@ -207,14 +207,15 @@ def test_the_command_keeps_the_tables_of_a_task_those_of_its_script(db, table):
 
 
 def test_documents_wait_while_the_script_library_is_unusable(db, sqlite, monkeypatch):
-    def fail(self):
+    def fail():
         raise ImportError("quickjs-ng lacks what JavaScript needs")
 
     sqlite.execute("CREATE TABLE Orders (Id TEXT, City TEXT)")
     db.define_sql(sqlite.url, "loadToOrders({ City: this.City.replace(/O/, 'o') })", "Orders")
     db.settle()
     with monkeypatch.context() as patch:
-        patch.setattr("pynori.js.worker.ScriptWorkers._take", fail)
+        patch.setattr("pynori.js.worker.ScriptWorker.is_alive", False)  # so that a new child is needed
+        patch.setattr("pynori.js.worker.load_engine", fail)
         db.put("orders/1", City="Oslo")
         assert "quickjs-ng" in db.error()
     wait_until(lambda: sqlite.execute("SELECT City FROM Orders") == [("oslo",)])

@@ -145,30 +145,31 @@ def test_a_folder_that_an_earlier_version_took_over_stays_with_its_database(serv
     async def main():
         async with serve(volume / "data") as node:
             await create(node, "shop")
-            group = node.server.state.records.group_id("shop")
         (stored / "shop").rename(stored / "Shop")
-        listing = stored.with_name("respelled.1.json")
-        listing.unlink()
+        stored.with_name("respelled").unlink()
         async with serve(volume / "data") as node:
             assert await owners(node, "shop") == ["shop"]
-        assert listing.read_text() == f'["{group}"]'
-        async with serve(volume / "data") as node:
-            assert await owners(node, "shop") == ["shop"]
-            await delete(node, "shop", hard=True)
 
     asyncio.run(main())
-    assert list(stored.iterdir()) == []
+    assert list(stored.iterdir()) == [stored / "shop"]
 
 
-def test_a_database_that_has_lost_its_folder_does_not_take_another(serve, volume):
+@pytest.mark.parametrize("other", ["live", "live before the migration", "kept"])
+def test_a_database_that_has_lost_its_folder_does_not_take_another(serve, volume, other):
     async def main():
         async with serve(volume / "data") as node:
             for name in TWINS:
                 await create(node, name)
+            if other == "kept":
+                await delete(node, "Maße", hard=False)
         shutil.rmtree(find_folder(volume / "data/Databases", "Masse"))
+        if other == "live before the migration":
+            (volume / "data/respelled").unlink()
         async with serve(volume / "data") as node:
             await delete(node, "Masse", hard=True)
         async with serve(volume / "data") as node:
+            if other == "kept":
+                await ok(node, "PUT", f"/admin/databases?name={quote('Maße')}", {"Indexes": {"ByOwner": INDEX}})
             assert await owners(node, "Maße") == ["Maße"]
 
     asyncio.run(main())
@@ -184,7 +185,7 @@ def test_a_typed_path_is_resolved_to_the_stored_spelling(volume):
 
 
 def test_folders_have_plain_names_where_case_matters(tmp_path):
-    for name in (*TWINS, "Shop", "sHOP", "shop"):
+    for name in (*TWINS, "Shop", "sHOP", "shop", "é" * 120):
         find_folder(tmp_path, name).mkdir()
         assert find_folder(tmp_path, name) == resolve(tmp_path / name) == tmp_path / name
 

@@ -38,19 +38,20 @@ def glob(directory: Path, pattern: str) -> list[Path]:
     Folders that are missing or closed to this user, such as `lost+found`, count as empty.
     """
     first, _, rest = pattern.partition("/")
-    names = _list_names(directory)
+    entries = _list_entries(directory)
     if first == "**":
-        folders = [directory / name for name in names if not is_symlink(directory / name)]
+        folders = [directory / entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
         return glob(directory, rest) + [path for folder in folders for path in glob(folder, pattern)]
-    matches = [directory / name for name in names if fnmatchcase(name, first)]
+    matches = [directory / entry.name for entry in entries if fnmatchcase(entry.name, first)]
     if not rest:
         return matches
     return [path for folder in matches for path in glob(folder, rest)]
 
 
-def _list_names(directory: Path) -> list[str]:
+def _list_entries(directory: Path) -> list[os.DirEntry[str]]:
     try:
-        return os.listdir(directory)
+        with os.scandir(directory) as entries:
+            return list(entries)
     except OSError as error:
         if error.errno in _LEADS_NOWHERE or isinstance(error, PermissionError):
             return []

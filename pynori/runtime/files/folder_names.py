@@ -8,6 +8,7 @@ that leads into the folder of another gets its *alternate* folder, whose name en
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import os
 import re
@@ -33,12 +34,15 @@ def find_folder(directory: Path, name: str) -> Path:
     """
     digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:8]
     alternate = directory / f"{name}~{digest}"
-    # HFS+ decomposes the names that it stores, so a stored name can vouch only for its composed form.
-    is_ambiguous = host.IS_MACOS and not unicodedata.is_normalized("NFC", name)
-    if is_ambiguous or _has_entry(alternate):
+    if not is_plain_name_usable(name) or _has_entry(alternate):
         return alternate
     stored = stored_spelling(directory, name)
     return directory / name if name in (stored, unicodedata.normalize("NFC", stored)) else alternate
+
+
+def is_plain_name_usable(name: str) -> bool:
+    """Return whether a folder can vouch for this name. HFS+ decomposes names, so on macOS only for a composed one."""
+    return not host.IS_MACOS or unicodedata.is_normalized("NFC", name)
 
 
 def owner_of(folder_name: str) -> str:
@@ -66,7 +70,7 @@ def stored_spelling(directory: Path, name: str) -> str:
 
     The result is "" if the name leads to an entry that is not listed under any known spelling.
     """
-    if name.isascii() and (name == name.swapcase() or not _has_entry(directory / name.swapcase())):
+    if not any(_has_entry(directory / spelling) for spelling in _other_spellings(name)):
         return name  # This saves reading the directory where case matters.
     if not _has_entry(directory / name):
         return name
@@ -81,5 +85,18 @@ def stored_spelling(directory: Path, name: str) -> str:
     return similar[0] if similar else ""
 
 
+def _other_spellings(name: str) -> set[str]:
+    """Return spellings of which one leads to the name's entry, if the file system takes any other for the name."""
+    # Not every file system that ignores case knows that the capital of `ß` is `SS`.
+    simply_swapped = "".join(letter.swapcase() if letter.swapcase().swapcase() == letter else letter for letter in name)
+    normalized = {unicodedata.normalize("NFC", name), unicodedata.normalize("NFD", name)}
+    return {name.swapcase(), simply_swapped, *normalized} - {name}
+
+
 def _has_entry(path: Path) -> bool:
-    return filesystem.exists(path, follow_symlinks=False)
+    try:
+        return filesystem.exists(path, follow_symlinks=False)
+    except OSError as error:
+        if error.errno == errno.ENAMETOOLONG:  # Another spelling may be longer than the name.
+            return False
+        raise

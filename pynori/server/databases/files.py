@@ -32,7 +32,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
-from pynori.server.databases.respelled_folders import find_respelled
+from pynori.server.databases.respelled_folders import respell_folders
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
 
@@ -52,7 +52,6 @@ class DatabaseFiles:
         self._options = options
         self._clock = clock
         self._rand = rand
-        self._adopted: set[str] = set()  # the names that `adopt_respelled_folders` has found, while their folders last
         self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
 
@@ -62,11 +61,7 @@ class DatabaseFiles:
 
     def path(self, name: str) -> Path | None:
         """Return the folder of a database, whether or not it exists, or None if databases are in memory."""
-        if self._directory is None:
-            return None
-        if name in self._adopted:
-            return self._directory / name
-        return find_folder(self._directory, name)
+        return None if self._directory is None else find_folder(self._directory, name)
 
     def index_path(self, name: str) -> Path | None:
         """Return the folder of a database's indexes, or None if they are in memory.
@@ -85,13 +80,16 @@ class DatabaseFiles:
         path = self.path(name)
         return path is not None and filesystem.exists(path)
 
-    def adopt_respelled_folders(self) -> None:
-        """Let each instance keep a folder that is its own, although it is spelled otherwise. Call this at the start."""
+    def migrate_folder_names(self) -> None:
+        """Rename the folders that are spelled otherwise than their databases. Call this before any is opened."""
         if self._directory is None:
             return
         records = self._state.records
         names = [name for name in records.names() if records.is_here(name) and not self._state.files.is_unmade(name)]
-        self._adopted = find_respelled(self._directory, {name: records.group_id(name) for name in names})
+        try:
+            respell_folders(self._directory, names)
+        except OSError as error:  # The other databases are served, and the next start tries again.
+            log.error("databases", f"the names of the folders in {self._directory} cannot be updated: {error}")
 
     async def open(self, name: str, may_make: bool = False) -> Database:
         """Open the files of a database. If `may_make` is set, the database is new, and missing files are created.
@@ -241,9 +239,7 @@ class DatabaseFiles:
         path = self.path(name)
         assert path is not None
         await self.remove_indexes(name)
-        aside = await self.copies.put_aside(path)
-        self._adopted.discard(name)
-        return aside
+        return await self.copies.put_aside(path)
 
     async def remove(self, name: str, database: Database | None) -> None:
         """Remove the files of a closed database and of its indexes. Pass `database` if it was open until now."""
@@ -257,7 +253,6 @@ class DatabaseFiles:
             await loop.run_in_executor(None, database.delete_files)
         else:
             await loop.run_in_executor(None, self._remove_folder, name)
-        self._adopted.discard(name)
         if existed:
             await self.forget_key(name)
 

@@ -299,7 +299,7 @@ class Instances:
             # The cluster may have no leader yet, since other nodes start at the same time.
             self._tasks.start(f"deletion of {name}", self.follow(name.lower()))
         await self._files.sweep()
-        self._files.adopt_respelled_folders()
+        self._files.migrate_folder_names()
         elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
         self._with_unsent_writes.update(filter(self._files.has_unsent_writes, elsewhere))
         gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)

@@ -24,6 +24,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
+from pynori.runtime.files.folder_names import owner_of
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.reporting.problems import Problem
@@ -215,4 +216,4 @@ def _try_key(path: Path, key: Key) -> None:
     try:
         with_our_errors(Env.open)(path, read_only=True, key=key).close()
     except WrongKey as error:
-        raise WrongKey(f"the key does not match the folder of database '{path.name}': {error}") from None
+        raise WrongKey(f"the key does not match the folder of database '{owner_of(path.name)}': {error}") from None
