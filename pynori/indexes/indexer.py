@@ -84,6 +84,17 @@ class Indexer:
         # These have locks of their own, because the event loop cannot wait for a batch.
         self._targets = Targets()
         self._news_lock = threading.Lock()  # makes a batch's progress and its count one change
+        self._restore_failure()
+
+    def _restore_failure(self) -> None:
+        """Stop an index that had stopped when it was closed. Its files have the counts that decided this."""
+        index = self._index
+        progress = index.progress
+        if progress.failure is not None or not progress.fails_too_often(is_behind=False):
+            return
+        # A small sample of an index that is still being built has decided nothing.
+        if self._sees_all_documents() and progress.fails_too_often(is_behind=index.is_stale()):
+            self.give_up(progress)
 
     # ------------------------------------------------------------ for queries
 
@@ -278,7 +289,7 @@ class Indexer:
         return True
 
     def give_up(self, counts: IndexProgress) -> None:
-        """Stop the index, because of the attempts and errors of all shards together."""
+        """Stop the index because of these attempts and errors, which may be those of all shards together."""
         self._note_failure(counts, self._index.errors)
         self._index.progress.failure = self._failure
 
