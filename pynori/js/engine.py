@@ -204,7 +204,10 @@ def load_engine() -> None:
     try:
         load_library(module.origin)
     except ImportError as error:
-        raise ImportError(explain_unusable(["quickjs-ng"], "JavaScript", error)) from None
+        message = explain_unusable(["quickjs-ng"], "JavaScript", error)
+        if ".abi3." not in module.origin:  # Python prefers the module of the same name that `quickjs` installs.
+            message = f"{module.origin} may belong to the package quickjs. If so, uninstall that first. {message}"
+        raise ImportError(message) from None
 
 
 class ScriptContext:
