@@ -15,7 +15,8 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import dumps, exit_codes
-from pynori.cli.files import whole_file, write_lines
+from pynori.cli.files import write_lines
+from pynori.cli.outputs import whole_file
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say

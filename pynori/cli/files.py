@@ -1,13 +1,12 @@
 """Helpers for subcommands that work on files directly.
 
-They provide the argument DIRECTORY, find the environments in it, and write output files atomically. An *environment* is
-a folder that the storage engine opens: a database, one of its indexes, or the cluster's state.
+They provide the argument DIRECTORY, and find the environments in it. An *environment* is a folder that the storage
+engine opens: a database, one of its indexes, or the cluster's state.
 """
 
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -19,17 +18,9 @@ from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.errors import PynoriError
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folder_names import resolve
-from pynori.runtime.files.folders import DATA_FILE, JOURNALS_OWNER, PUT_ASIDE
-from pynori.runtime.system.host import sync_file
+from pynori.runtime.files.folders import PUT_ASIDE
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
-# An environment has the first of these, a data directory the second, and a folder of journals the third.
-_SIGNS_OF_DATA = (DATA_FILE, "PYNORI", f"{JOURNALS_OWNER}/{DATA_FILE}")
-_OWN_FILE = re.compile(
-    r".+\.(pynori|sealed|sealed\.copy)|journal\.[0-9a-f]{16}|PYNORI|lock"
-    r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|run)\.json"
-)
 
 
 def environments(directory: Path) -> list[Path]:
@@ -85,35 +76,6 @@ def using(path: Path) -> Iterator[None]:
         raise  # the reader of the output has enough; click ends the program without a word
     except (EngineError, PynoriError, OSError) as error:
         end(exit_codes.FAILED, f"{path}: {error}")
-
-
-def _refuse_database_file(output: Path) -> None:
-    """End the program if an output would take the place of a file of a database or a data directory."""
-    path = resolve(output)
-    if _OWN_FILE.fullmatch(path.name) and any(filesystem.is_file(path.parent / sign) for sign in _SIGNS_OF_DATA):
-        end(exit_codes.FAILED, f"{output} belongs to a database, and must not be overwritten. Choose another output.")
-
-
-@contextmanager
-def whole_file(path: Path) -> Iterator[BinaryIO]:
-    """A file to write. It gets its name at the end, and a failure leaves nothing of it behind."""
-    if filesystem.exists(path) and not filesystem.is_file(path):  # a pipe or a device, which must not be replaced
-        with path.open("wb") as file:
-            yield file
-        return
-    _refuse_database_file(path)
-    path = path.resolve()
-    temporary = path.with_name(path.name + ".new")
-    file = temporary.open("wb")
-    try:
-        with file:
-            yield file
-            file.flush()
-            sync_file(file.fileno())  # some file systems report a full disk only now
-        temporary.rename(path)
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
 
 
 def write_lines(file: BinaryIO, lines: Iterable[bytes]) -> int:

@@ -15,9 +15,10 @@ from pynori.api.columns import cell_text, shortened
 from pynori.api.results import Results
 from pynori.cli import exit_codes
 from pynori.cli.explain import parameters_of
-from pynori.cli.files import using, whole_file
+from pynori.cli.files import using
 from pynori.cli.keys import with_keys
 from pynori.cli.named_database import database_at
+from pynori.cli.outputs import whole_file
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
 from pynori.runtime.net.address import with_scheme

@@ -12,8 +12,9 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
-from pynori.cli.files import DIRECTORY, environments, using, whole_file, write_lines
+from pynori.cli.files import DIRECTORY, environments, using, write_lines
 from pynori.cli.keys import key_of, with_keys
+from pynori.cli.outputs import whole_file
 from pynori.cli.terminal import say, show
 from pynori.runtime.files import filesystem
 

@@ -38,6 +38,7 @@ PROBE = ".probe"
 PROBE_BYTES = 1_048_576
 REFERENCES = ".references"
 BESIDE = (REFERENCES,)  # The suffixes of auxiliary environments, which belong to the index of the same name.
+_INDEX_FOLDER = re.compile(r"[A-Za-z0-9_-]+-[0-9a-f]{16}\.\d+")
 
 
 class Owner(msgspec.Struct):
@@ -121,11 +122,11 @@ class IndexFolders:
         _write_owner(store, msgspec.structs.replace(owner, database_id=self._database_id))
 
     def entries(self) -> Iterator[Path]:
-        """The folders that may hold an environment."""
+        """Yield the folders that are named as those of indexes. Any other is a user's, and is left alone."""
         if self._directory is None or not filesystem.exists(self._directory):
             return
         for entry in sorted(self._directory.iterdir()):
-            if filesystem.is_dir(entry) and not entry.name.startswith(HIDDEN) and not entry.name.endswith(BESIDE):
+            if _INDEX_FOLDER.fullmatch(entry.name) and filesystem.is_dir(entry):
                 yield entry
 
     def sweep(self) -> None:

@@ -32,7 +32,7 @@ def test_an_output_does_not_replace_a_file_of_a_database(tmp_path, command):
     journal = next((tmp_path / "shop").glob("journal.*"))
     for output in ("shop/data.pynori", f"shop/{journal.name}", "shop/indexes.json", "link"):
         result = run(f"{command} {output}")
-        assert result.exit_code == 1 and "belongs to a database" in result.output, result.output
+        assert result.exit_code == 1 and "is a file of a database" in result.output, result.output
     for output in ("shop/notes.jsonl", "shop/notes.jsonl", "indexes.json"):
         assert run(f"{command} {output}").exit_code == 0
 
@@ -50,3 +50,34 @@ def test_a_restore_tells_apart_names_that_differ_in_case():
         assert run(command).exit_code == 0
     with pynori.open("again") as db:
         assert db.get("notes/1")["text"] == "kept"
+
+
+@pytest.mark.parametrize("command", WRITING_COMMANDS)
+def test_an_output_does_not_replace_a_key_or_a_backup(tmp_path, command):
+    for preparation in ("key new secret", "backup shop backups", "certificate create certificates"):
+        assert run(preparation).exit_code == 0
+    [backup] = tmp_path.glob("backups/*/*")
+    (tmp_path / "renamed").write_bytes(backup.read_bytes())
+    (tmp_path / "raw").write_bytes(bytes(range(200, 232)))
+    for output in ("secret", "raw", "certificates/admin.pem", backup, "renamed"):
+        content = (tmp_path / output).read_bytes()
+        assert "must not be overwritten" in run(f"{command} {output}").output
+        assert (tmp_path / output).read_bytes() == content
+
+
+def test_an_output_replaces_only_the_file_that_is_named(tmp_path):
+    earlier = "x" * 31 + "\n"  # as long as a key
+    for name in ("notes.jsonl", "notes.jsonl.new"):
+        (tmp_path / name).write_text(earlier)
+    assert run("export --folder shop --output notes.jsonl").exit_code == 0
+    assert "kept" in (tmp_path / "notes.jsonl").read_text()
+    assert (tmp_path / "notes.jsonl.new").read_text() == earlier
+
+
+def test_a_backup_or_a_copy_among_the_indexes_stays(tmp_path):
+    for command in ("backup shop shop/Indexes", "copy shop shop/Indexes/copy"):
+        assert run(command).exit_code == 0
+    with pynori.open("shop") as db:
+        db.put_index("ByText", "from n in docs.Notes select new { n.text }")
+    assert run("restore shop/Indexes again").exit_code == 0
+    assert (tmp_path / "shop/Indexes/copy/data.pynori").exists()

@@ -1,0 +1,87 @@
+"""Writes the output files of all subcommands.
+
+An output replaces only the file that the user has named, and only when it is complete. It never replaces what is needed
+to get data back: a file of a database or a server, a backup, or a key.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from pynori.cli import exit_codes
+from pynori.cli.terminal import end
+from pynori.errors import InvalidArgument
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folder_names import resolve
+from pynori.runtime.files.folders import DATA_FILE, JOURNALS_OWNER
+from pynori.runtime.system.host import sync_file
+from pynori.runtime.system.rand import SystemRand
+from pynori.security.keys import KEY_SIZE_BYTES, Key
+
+# An environment has the first of these, a data directory the second, and a folder of journals the third.
+_SIGNS_OF_DATA = (DATA_FILE, "PYNORI", f"{JOURNALS_OWNER}/{DATA_FILE}")
+_OWN_FILE = re.compile(
+    r".+\.(pynori|sealed|sealed\.copy)|journal\.[0-9a-f]{16}|PYNORI|lock"
+    r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|run)\.json"
+)
+_BACKUP_NAME = re.compile(r".+\.pynori-[a-z-]*(backup|snapshot)")
+_PRIVATE_KEY = re.compile(rb'[^"]*^-----BEGIN [A-Z ]*PRIVATE KEY-----', re.MULTILINE)  # An export would quote it.
+_HEAD_SIZE_BYTES = 32_768  # A private key may follow a chain of certificates.
+
+
+@contextmanager
+def whole_file(path: Path) -> Iterator[BinaryIO]:
+    """Open a file to write. It gets its name at the end, and a failure leaves nothing of it behind."""
+    if filesystem.exists(path) and not filesystem.is_file(path):  # a pipe or a device, which must not be replaced
+        with path.open("wb") as file:
+            yield file
+        return
+    target = resolve(path)
+    if kind := _describe_irreplaceable(target):
+        end(exit_codes.FAILED, f"{path} is {kind}, and must not be overwritten. Choose another output.")
+    temporary = target.with_name(f"pynori-{SystemRand().random_bytes(8).hex()}.new")
+    try:
+        file = temporary.open("xb")
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from None
+    try:
+        with file:
+            yield file
+            file.flush()
+            sync_file(file.fileno())  # some file systems report a full disk only now
+        temporary.rename(target)
+    except BaseException:
+        temporary.unlink(missing_ok=True)
+        raise
+
+
+def _describe_irreplaceable(path: Path) -> str | None:
+    """Say what a file is if no output may take its place, or return None."""
+    if _OWN_FILE.fullmatch(path.name) and any(filesystem.is_file(path.parent / sign) for sign in _SIGNS_OF_DATA):
+        return "a file of a database"
+    if not filesystem.exists(path):
+        return None
+    from pynori.backup.files import MAGIC
+
+    head = b""
+    with suppress(PermissionError), path.open("rb") as file:
+        head = file.read(_HEAD_SIZE_BYTES)
+    if _BACKUP_NAME.fullmatch(path.name) or head.startswith(MAGIC):
+        return "a backup"
+    if _is_key(head) or _PRIVATE_KEY.match(head) or path.suffix in (".pfx", ".p12"):
+        return "a key"
+    return None
+
+
+def _is_key(content: bytes) -> bool:
+    if len(content) == KEY_SIZE_BYTES:  # A raw key, unless it is a short export.
+        return not (content.endswith(b"\n") and content.decode(errors="ignore").encode() == content)
+    try:
+        Key(content)
+    except InvalidArgument:
+        return False
+    return True
