@@ -87,7 +87,7 @@ class Indexer:
         self._restore_failure()
 
     def _restore_failure(self) -> None:
-        """Stop an index that had stopped when it was closed. Its files have the counts that decided this."""
+        """Stop an index whose files have too many errors but no failure, as a crash or version 0.3.0 leaves them."""
         index = self._index
         progress = index.progress
         if progress.failure is not None or not progress.fails_too_often(is_behind=False):
@@ -369,6 +369,7 @@ class Indexer:
         index = self._index
         if outcome.committed and self._fails_too_often(outcome):
             self._note_failure(outcome.progress, outcome.errors)
+            self._store_failure(outcome.progress)
         if self._failure is not None:
             outcome.progress.failure = self._failure
         if outcome.is_published:
@@ -408,6 +409,15 @@ class Indexer:
         last_error = errors[-1].error if errors else "unknown"
         self._failure = f"{counts.describe_failures()}. The last error: {last_error}"
         log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
+
+    def _store_failure(self, progress: IndexProgress) -> None:
+        store = self._index.store
+        assert store is not None
+        try:
+            with store.write() as writer:
+                msgspec.structs.replace(progress, failure=self._failure).write(writer)
+        except EngineError as error:  # The batch is committed, and must still be recorded.
+            log.error("indexes", f"index {self._index.name} cannot store its state: {error}", db=self._database.name)
 
     def _settings(self) -> WorkSettings:
         """Return the index's settings with a batch size that fits the memory budget.
