@@ -259,9 +259,8 @@ def post_to_service(
     request = Request(url, json, {"Content-Type": "application/json"})
     if key is not None:
         request.add_unredirected_header("Authorization", f"Bearer {key}")
-    context = create_client_context() if request.type == "https" else None
     try:
-        with urlopen(request, timeout=timeout_ms / 1_000, context=context) as response:
+        with urlopen(request, timeout=timeout_ms / 1_000) as response:
             return response.status, response.read(size_bytes_max), ""
     except HTTPError as refusal:
         with refusal:
