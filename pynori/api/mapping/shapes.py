@@ -413,7 +413,7 @@ def dtype_of(kind: Any) -> Any:
 def types_within(kind: Any, seen: set[Shape] | None = None) -> Iterator[Any]:
     """Yield a type, and recursively the types of everything that its values may contain."""
     seen = set() if seen is None else seen
-    refuse_endless_alias(kind)
+    refuse_endless_alias(get_args(kind)[0] if get_origin(kind) in _WRAPPERS else kind)
     kind = bare(kind)
     yield kind
     inner = [] if get_origin(kind) is Literal or is_array(kind) else list(get_args(kind))
