@@ -1,4 +1,4 @@
-"""Writes the output files of all subcommands.
+"""Writes the output files of `export`, `query` and `salvage`.
 
 An output replaces only the file that the user has named, and only when it is complete. It never replaces what is needed
 to get data back: a file of a database or a server, a backup, or a key.
@@ -6,6 +6,8 @@ to get data back: a file of a database or a server, a backup, or a key.
 
 from __future__ import annotations
 
+import hashlib
+import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -19,7 +21,6 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.files.folders import DATA_FILE, JOURNALS_OWNER
 from pynori.runtime.system.host import sync_file
-from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import KEY_SIZE_BYTES, Key
 
 # An environment has the first of these, a data directory the second, and a folder of journals the third.
@@ -43,9 +44,10 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
     target = resolve(path)
     if kind := _describe_irreplaceable(target):
         end(exit_codes.FAILED, f"{path} is {kind}, and must not be overwritten. Choose another output.")
-    temporary = target.with_name(f"pynori-{SystemRand().random_bytes(8).hex()}.new")
+    # No user's file has this name, and a later run replaces what a killed one has left.
+    temporary = target.with_name(f"pynori-{hashlib.sha256(os.fsencode(target.name)).hexdigest()[:16]}.new")
     try:
-        file = temporary.open("xb")
+        file = temporary.open("wb")
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(path)) from None
     try:

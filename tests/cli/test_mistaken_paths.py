@@ -75,9 +75,9 @@ def test_an_output_replaces_only_the_file_that_is_named(tmp_path):
 
 
 def test_a_backup_or_a_copy_among_the_indexes_stays(tmp_path):
-    for command in ("backup shop shop/Indexes", "copy shop shop/Indexes/copy"):
+    for command in ("backup shop shop/Indexes", "copy shop shop/Indexes/.copy"):
         assert run(command).exit_code == 0
     with pynori.open("shop") as db:
         db.put_index("ByText", "from n in docs.Notes select new { n.text }")
     assert run("restore shop/Indexes again").exit_code == 0
-    assert (tmp_path / "shop/Indexes/copy/data.pynori").exists()
+    assert (tmp_path / "shop/Indexes/.copy/data.pynori").exists()
