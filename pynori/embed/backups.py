@@ -31,9 +31,9 @@ from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
 from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
-from pynori.errors import DatabaseInUse, OperationFailed
+from pynori.errors import DatabaseInUse, InvalidArgument, OperationFailed
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folder_names import owner_of
+from pynori.runtime.files.folder_names import owner_of, resolve
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
@@ -61,6 +61,8 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
         if (data := data_directory_of(directory)) is None:
             source = _FolderSource(held, directory, key)
         else:
+            if isinstance(destination, Folder):
+                _refuse_folder_of_database(destination.path, data)
             state = stack.enter_context(closing(_state_of(data, Key(order.state_key) if order.state_key else None)))
             source = _StoppedSource(held, directory, key, state)
         backup = Backup(
@@ -69,6 +71,12 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
         )  # fmt: skip
         with destination.write(backup.path) as file:
             return backup.write_here(file.write)
+
+
+def _refuse_folder_of_database(place: Path, data: Path) -> None:
+    """Raise InvalidArgument for a place that the server removes when a database is deleted or repaired."""
+    if any(resolve(place).is_relative_to(resolve(data / name)) for name in ("Databases", INDEXES)):
+        raise InvalidArgument(f"the folder {place} is among the server's databases, and would be lost with them")
 
 
 def _state_of(data: Path, key: Key | None) -> Store:

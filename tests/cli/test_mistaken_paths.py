@@ -1,10 +1,14 @@
 """A path that is given by mistake costs no data."""
 
+import asyncio
+
 import pytest
 from click.testing import CliRunner
 
 import pynori
 from pynori.cli.main import Verbs
+from tests.secured import secured_server
+from tests.security.test_encrypted_server import NOTE, ok, operate
 
 WRITING_COMMANDS = [
     "salvage shop --out",
@@ -81,3 +85,22 @@ def test_a_backup_or_a_copy_among_the_indexes_stays(tmp_path):
         db.put_index("ByText", "from n in docs.Notes select new { n.text }")
     assert run("restore shop/Indexes again").exit_code == 0
     assert (tmp_path / "shop/Indexes/.copy/data.pynori").exists()
+
+
+def test_a_compaction_keeps_what_a_user_has_put_into_the_folder(certificates, tmp_path):
+    export = tmp_path / "data/Databases/Shop/exports/notes.jsonl"
+
+    async def compact():
+        async with secured_server(certificates, data_dir=tmp_path / "data") as node:
+            await ok(node, "PUT", "/admin/databases?name=Shop", {})
+            await ok(node, "PUT", "/databases/Shop/docs?id=notes/1", NOTE)
+            export.parent.mkdir()
+            export.write_text("kept")
+            await operate(node, "/admin/compact", {"DatabaseName": "Shop", "Documents": True})
+            await ok(node, "GET", "/databases/Shop/docs?id=notes/1")
+
+    asyncio.run(compact())
+    assert export.read_text() == "kept"
+    for place in ("data/Databases/Shop/backups", "data/Indexes/Shop"):
+        assert "would be lost with them" in run(f"backup data/Databases/Shop {place}").output
+    assert run("backup data/Databases/Shop backups").exit_code == 0

@@ -17,6 +17,7 @@ import fcntl
 import hashlib
 import os
 import posix
+import re
 import shutil
 from pathlib import Path
 from typing import Final
@@ -30,6 +31,8 @@ from pynori.runtime.system.host import sync_file
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
 _MADE_FOR: Final = "made-for.1"  # in that folder: the digests of the old and of the new files
+# The files of an environment, and the marks that describe them.
+_REPLACEABLE: Final = re.compile(r".+\.pynori|journal\..+|journals|lock|origin\.(json|seal\.\d+)|detached|overwritten")
 _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
 
 
@@ -47,13 +50,15 @@ def replace_files(folder: Path, new: Path, in_place: bool = False) -> None:
     """Give a closed environment the files of `new`, a folder beside it. Blocks. Raises: OSError.
 
     Afterwards `new` either is gone or holds all that `folder` held; the caller removes it. Journals that are on
-    another disk are replaced there. With `in_place`, the directory stays the same, and keeps its other files.
+    another disk are replaced there. With `in_place`, the directory stays the same, and keeps its other files. So does
+    one with a file that is not the environment's, such as a backup that a user has put there.
     """
     if (journals := own_journals(folder)) is not None:
         from pynori.runtime.files.journal_folders import move_journals
 
         move_journals(new, journals.parent, folder)
-    (_replace_in_place if in_place else _replace)(folder, new)
+    has_other_files = not all(map(_REPLACEABLE.fullmatch, os.listdir(folder)))
+    (_replace_in_place if in_place or has_other_files else _replace)(folder, new)
     if journals is not None:
         shutil.rmtree(journals, ignore_errors=True)
 

@@ -119,7 +119,7 @@ class DatabaseFiles:
     async def _open(self, name: str, path: Path) -> Database:
         if not filesystem.exists(path):
             similar = resolve(path.with_name(name))
-            hint = "" if path.name == name else f", and {similar.name} is spelled otherwise than the database"
+            hint = "" if path.name == name else f". If {similar.name} has them, rename that to {name}"
             raise DatabaseLoadFailure(
                 f"the files of database '{name}' are missing: there is no folder {path}{hint}. "
                 "If they are lost, copy them from another member with `pynori database repair`, or restore a backup."
