@@ -6,6 +6,7 @@ to get data back: a file of a database or a server, a backup, or a key.
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
 import re
@@ -21,6 +22,7 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.files.folders import DATA_FILE, JOURNALS_OWNER
 from pynori.runtime.system.host import sync_file
+from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import KEY_SIZE_BYTES, Key
 
 # An environment has the first of these, a data directory the second, and a folder of journals the third.
@@ -44,21 +46,33 @@ def whole_file(path: Path) -> Iterator[BinaryIO]:
     target = resolve(path)
     if kind := _describe_irreplaceable(target):
         end(exit_codes.FAILED, f"{path} is {kind}, and must not be overwritten. Choose another output.")
-    # No user's file has this name, and a later run replaces what a killed one has left.
-    temporary = target.with_name(f"pynori-{hashlib.sha256(os.fsencode(target.name)).hexdigest()[:16]}.new")
+    prefix = f"pynori-{hashlib.sha256(os.fsencode(target.name)).hexdigest()[:16]}"
+    _remove_abandoned(filesystem.glob(target.parent, f"{prefix}-*.new"))
+    temporary = target.with_name(f"{prefix}-{SystemRand().random_bytes(8).hex()}.new")
     try:
-        file = temporary.open("wb")
+        file = temporary.open("xb")
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(path)) from None
     try:
         with file:
+            with suppress(OSError):  # Where there are no locks, nothing counts as abandoned.
+                fcntl.flock(file, fcntl.LOCK_EX)
             yield file
             file.flush()
             sync_file(file.fileno())  # some file systems report a full disk only now
-        temporary.rename(target)
+            temporary.rename(target)
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
+
+
+def _remove_abandoned(temporaries: list[Path]) -> None:
+    """Remove the temporary files of runs that were killed. A living run locks its file before it writes."""
+    for path in temporaries:
+        with suppress(OSError), path.open("r+b") as file:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if file.read(1):
+                path.unlink()
 
 
 def _describe_irreplaceable(path: Path) -> str | None:

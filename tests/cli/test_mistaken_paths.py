@@ -7,6 +7,7 @@ from click.testing import CliRunner
 
 import pynori
 from pynori.cli.main import Verbs
+from pynori.cli.outputs import whole_file
 from tests.secured import secured_server
 from tests.security.test_encrypted_server import NOTE, ok, operate
 
@@ -104,3 +105,18 @@ def test_a_compaction_keeps_what_a_user_has_put_into_the_folder(certificates, tm
     for place in ("data/Databases/Shop/backups", "data/Indexes/Shop"):
         assert "would be lost with them" in run(f"backup data/Databases/Shop {place}").output
     assert run("backup data/Databases/Shop backups").exit_code == 0
+
+
+def test_overlapping_outputs_are_each_whole_and_a_killed_one_is_cleaned_up(tmp_path):
+    output = tmp_path / "notes.jsonl"
+    with whole_file(output) as first:
+        first.write(b"the first")
+        first.flush()
+        [temporary] = tmp_path.glob("*.new")
+        with whole_file(output) as second:
+            second.write(b"second")
+        assert output.read_text() == "second"
+    assert output.read_text() == "the first"
+    temporary.write_text("left by a kill")
+    with whole_file(output):
+        assert not temporary.exists()
