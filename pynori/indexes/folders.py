@@ -24,7 +24,7 @@ from pynori_core.index import IndexStore
 
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path, require_own_files
-from pynori.runtime.files.folders import DELETED, finish_removal, leftovers, remove_folder
+from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.system.host import sync_file
 from pynori.security.keys import Key
@@ -38,7 +38,6 @@ PROBE = ".probe"
 PROBE_BYTES = 1_048_576
 REFERENCES = ".references"
 BESIDE = (REFERENCES,)  # The suffixes of auxiliary environments, which belong to the index of the same name.
-_TEMPORARY_PREFIXES = (".making-", ".creating-", ".snapshot-", ".compacting-", ".purging-", DELETED)
 _INDEX_FOLDER = re.compile(r"[A-Za-z0-9_-]+-[0-9a-f]{16}\.\d+")
 
 
@@ -133,10 +132,9 @@ class IndexFolders:
     def sweep(self) -> None:
         """Remove the folders that were being created or removed when the process last ended."""
         for entry in leftovers(self._directory) if self._directory else ():
-            if entry.name.startswith(_TEMPORARY_PREFIXES):
-                with suppress(OSError):
-                    require_own_files(entry)
-                    finish_removal(entry)
+            with suppress(OSError):
+                require_own_files(entry)
+                finish_removal(entry)
 
     def takes_writes(self, path: Path) -> bool:
         """Return whether a test file of PROBE_BYTES can be written and synced in a folder."""

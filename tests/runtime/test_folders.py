@@ -53,3 +53,9 @@ def test_a_folder_that_lies_elsewhere_is_removed_there(tmp_path: Path) -> None:
     assert leftovers(place) == []
     remove_folder(place / "db")
     assert not elsewhere.exists() and [each.name for each in place.iterdir()] == [".mine"]
+
+
+def test_a_hidden_folder_of_a_user_is_not_a_leftover(tmp_path):
+    for name in (".copy", ".copying-1f"):
+        (tmp_path / name).mkdir()
+    assert leftovers(tmp_path) == [tmp_path / ".copying-1f"]

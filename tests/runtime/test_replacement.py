@@ -53,10 +53,10 @@ def crashes_at(step: int, monkeypatch: pytest.MonkeyPatch, function, *arguments)
 
     with monkeypatch.context() as patched:
 
-        def counting(folder: Path, new: Path) -> None:
+        def counting(*arguments) -> None:
             for name in ("rename", "unlink", "rmdir"):
                 patched.setattr(os, name, counted(getattr(os, name)))
-            replace_in_place(folder, new)
+            replace_in_place(*arguments)
 
         patched.setattr(replacement, "exchange", refuse)
         patched.setattr(replacement, "_replace_in_place", counting)
@@ -151,3 +151,14 @@ def test_a_database_in_the_layer_of_an_image_is_compacted(tmp_path: Path) -> Non
         assert numbers(top / "db") == list(range(10, 20)) and [each.name for each in top.iterdir()] == ["db"]
     finally:
         subprocess.run(["umount", top], check=True)
+
+
+@pytest.mark.parametrize("name", ["journal.csv", "saved.pynori", ".DS_Store"])
+def test_a_file_of_a_user_stays_and_the_mark_of_the_old_files_goes(tmp_path, name):
+    for folder in ("old", "new"):
+        pynori.open(tmp_path / folder).close()
+    for file in (name, "origin.json"):
+        (tmp_path / "old" / file).write_text("text")
+    replacement.replace_files(tmp_path / "old", tmp_path / "new")
+    assert (tmp_path / "old" / name).read_text() == "text"
+    assert not (tmp_path / "old/origin.json").exists()

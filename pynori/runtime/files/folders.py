@@ -24,6 +24,9 @@ DELETED: Final = ".deleted-"
 PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instance's folder that a server has kept
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
 DATA_FILE: Final = "data.pynori"
+# Pynori removes only what has one of its own names, since users put files beside those of a database.
+ENVIRONMENT_FILE: Final = re.compile(r"(data|seals)\.pynori|journal\.([0-9a-f]{16}|restoring)")
+_TEMPORARY = re.compile(r"\.(compacting|copying|creating|deleted|making|purging|renewing|restoring|snapshot)-")
 _HEADER_OFFSETS = (0, 65_536)
 _HEADER_SIZE_BYTES = 512
 
@@ -78,10 +81,9 @@ def _renamed(folder: Path, name: Path) -> bool:
 
 
 def leftovers(directory: Path) -> list[Path]:
-    """Return what a crash may have left in a directory: hidden folders, and links that mark a removal."""
-    hidden = [
-        each for each in filesystem.glob(directory, ".*") if filesystem.is_dir(each) or filesystem.is_symlink(each)
-    ]
+    """Return what a crash may have left in a directory: temporary folders, and links that mark a removal."""
+    named = [path for path in filesystem.glob(directory, ".*") if _TEMPORARY.match(path.name)]
+    hidden = [path for path in named if filesystem.is_dir(path) or filesystem.is_symlink(path)]
     return [each for each in hidden if each.name.startswith(DELETED) or not filesystem.is_symlink(each)]
 
 

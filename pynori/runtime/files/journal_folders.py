@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import JOURNALS, JOURNALS_OWNER, own_journals, sync_directory
+from pynori.runtime.files.folders import ENVIRONMENT_FILE, JOURNALS, JOURNALS_OWNER, own_journals, sync_directory
 from pynori.runtime.system.host import sync_file
 
 _PATTERN: Final = "journal.*"
@@ -63,12 +63,16 @@ def move_journals(folder: Path, root: Path | None, owner: Path | None = None) ->
 
 def _copy(source: Path, target: Path) -> None:
     _remove_journals(target)
-    for journal in filesystem.glob(source, _PATTERN):
+    for journal in _journals_in(source):
         with open(shutil.copy(journal, target), "rb") as copy:
             sync_file(copy.fileno())
     sync_directory(target)
 
 
 def _remove_journals(folder: Path) -> None:
-    for journal in filesystem.glob(folder, _PATTERN):
+    for journal in _journals_in(folder):
         journal.unlink()
+
+
+def _journals_in(folder: Path) -> list[Path]:
+    return [path for path in filesystem.glob(folder, _PATTERN) if ENVIRONMENT_FILE.fullmatch(path.name)]

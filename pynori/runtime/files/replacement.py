@@ -19,20 +19,28 @@ import os
 import posix
 import re
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import DATA_FILE, own_journals, read_headers, sync_directory
+from pynori.runtime.files.folders import (
+    DATA_FILE,
+    ENVIRONMENT_FILE,
+    JOURNALS,
+    own_journals,
+    read_headers,
+    sync_directory,
+)
 from pynori.runtime.system.host import sync_file
 
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
 _MADE_FOR: Final = "made-for.1"  # in that folder: the digests of the old and of the new files
-# The files of an environment, and the marks that describe them.
-_REPLACEABLE: Final = re.compile(r".+\.pynori|journal\..+|journals|lock|origin\.(json|seal\.\d+)|detached|overwritten")
+# What an exchange takes away with the old files: the runs of their stores, and the marks that describe them.
+_COMPANION: Final = re.compile(r"run\.[0-9a-f]{16}|origin\.(json|seal\.\d+)|detached|overwritten")
 _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
 
 
@@ -57,25 +65,33 @@ def replace_files(folder: Path, new: Path, in_place: bool = False) -> None:
         from pynori.runtime.files.journal_folders import move_journals
 
         move_journals(new, journals.parent, folder)
-    has_other_files = not all(map(_REPLACEABLE.fullmatch, os.listdir(folder)))
-    (_replace_in_place if in_place or has_other_files else _replace)(folder, new)
+    (_replace_in_place if in_place else _replace)(folder, new)
     if journals is not None:
         shutil.rmtree(journals, ignore_errors=True)
 
 
 def _replace(folder: Path, new: Path) -> None:
+    others = {name for name in os.listdir(folder) if not ENVIRONMENT_FILE.fullmatch(name)} - {"lock", JOURNALS}
+    companions = set(filter(_COMPANION.fullmatch, others))
+    if others != companions or not _try_exchange(folder, new):
+        _replace_in_place(folder, new, companions)
+
+
+def _try_exchange(folder: Path, new: Path) -> bool:
     try:
         exchange(str(folder), str(new))
     except OSError as error:
         if error.errno not in _CANNOT_EXCHANGE or error.filename2 is None:
             raise  # An error without a second file name comes from the sync after the exchange.
-        _replace_in_place(folder, new)
+        return False
+    return True
 
 
-def _replace_in_place(folder: Path, new: Path) -> None:
+def _replace_in_place(folder: Path, new: Path, companions: Iterable[str] = ()) -> None:
     old = _digest_files(folder)
     _write_synced(new / _MADE_FOR, msgspec.json.encode([old, _digest_files(new)]))
-    _write_synced(new / _OBSOLETE, "".join(f"{name}\n" for name in old if not filesystem.exists(new / name)).encode())
+    obsolete = [name for name in (*old, *companions) if not filesystem.exists(new / name)]
+    _write_synced(new / _OBSOLETE, "".join(f"{name}\n" for name in obsolete).encode())
     sync_directory(new)
     new.rename(folder / REPLACING)
     sync_directory(new.parent)
@@ -92,7 +108,8 @@ def _write_synced(path: Path, content: bytes) -> None:
 def _digest_files(folder: Path) -> dict[str, str]:
     """Return a digest of each file of an environment, by name. The headers of the data file stand for its pages."""
     digests = {}
-    for path in (*filesystem.glob(folder, "*.pynori"), *filesystem.glob(folder, "journal.*")):
+    for name in filter(ENVIRONMENT_FILE.fullmatch, os.listdir(folder)):
+        path = folder / name
         with path.open("rb") as file:
             if path.name == DATA_FILE:
                 digests[path.name] = hashlib.sha256(b"".join(read_headers(file.fileno()))).hexdigest()

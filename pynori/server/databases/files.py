@@ -1,7 +1,7 @@
 """Creates, opens and removes the folders of this node's databases and of their indexes.
 
 A folder has the name of its database, unless that would lead into another's (`runtime/files/folder_names.py`). A folder
-whose name begins with "." is being created or removed, and the next start of the server removes it. This module also
+that is being created or removed has a name such as `.deleted-NAME`, and the next start removes it. This module also
 finds the encryption key for a folder, and reads the change vector of a closed database, to decide whether its files can
 be removed without losing writes.
 """
