@@ -7,6 +7,7 @@ store, such as identities and compare-exchange values, is left out and listed in
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -47,7 +48,9 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     The result has the form of a server's, and its `LeftOut` lists what a folder cannot store.
     """
     directory = resolve(directory)
-    if filesystem.exists(directory) and (not filesystem.is_dir(directory) or any(directory.iterdir())):
+    if filesystem.exists(directory) and (
+        not filesystem.is_dir(directory) or set(os.listdir(directory)) - {_FINDER_FILE}
+    ):
         raise AlreadyExists(f"{directory} already exists. Restore to a new folder.")
     if directory.is_mount():
         raise InvalidArgument(f"{directory} is a mount point. Restore to a folder inside it.")
@@ -73,6 +76,9 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
         if configured := {field: record[field] for field in fields if is_set(field, record.get(field))}:
             save_configuration(hidden, configured, restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
+
+
+_FINDER_FILE = ".DS_Store"  # macOS puts it into a folder that a user takes for empty.
 
 
 def _forget_replicas(store: DocumentStore) -> None:
@@ -111,6 +117,7 @@ def _building(directory: Path) -> Iterator[Path]:
         for leftover in hidden.iterdir():
             shutil.rmtree(leftover)
         yield hidden / directory.name
+        (directory / _FINDER_FILE).unlink(missing_ok=True)
         (hidden / directory.name).rename(directory)
         sync_directory(directory.parent)
     finally:

@@ -120,3 +120,13 @@ def test_overlapping_outputs_are_each_whole_and_a_killed_one_is_cleaned_up(tmp_p
     temporary.write_text("left by a kill")
     with whole_file(output):
         assert not temporary.exists()
+
+
+@pytest.mark.parametrize("command", ["copy shop new", "restore backups new"])
+def test_a_folder_that_the_finder_has_shown_is_still_empty(tmp_path, command):
+    (tmp_path / "new").mkdir()
+    (tmp_path / "new/.DS_Store").touch()
+    assert run("backup shop backups").exit_code == 0
+    assert run(command).exit_code == 0
+    with pynori.open("new") as db:
+        assert db.get("notes/1")["text"] == "kept"

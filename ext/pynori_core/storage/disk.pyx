@@ -718,12 +718,18 @@ cdef void remove_entry(void* disk, const char* name) noexcept nogil:
         real_unlink(<Disk*>disk, name)
 
 
+cdef bint is_system_entry(const char* name) noexcept nogil:
+    """Whether a file system or the Finder of macOS puts this name into a directory that a user takes for empty."""
+    return (strcmp(name, b"lost+found") == 0 or strcmp(name, b".snapshot") == 0 or strcmp(name, b".zfs") == 0
+            or strcmp(name, b".DS_Store") == 0)
+
+
 cdef void note_entry(void* kinds, const char* name) noexcept nogil:
     if strcmp(name, UNSETTLED_NAME) == 0:
         (<int*>kinds)[0] |= ENTRY_UNSETTLED
     elif strcmp(name, FIRST_JOURNAL_NAME) == 0 or strcmp(name, SEALS_NAME) == 0:
         (<int*>kinds)[0] |= ENTRY_JOURNAL
-    elif strcmp(name, b"lock") and strcmp(name, b"lost+found") and strcmp(name, b".snapshot") and strcmp(name, b".zfs"):
+    elif strcmp(name, b"lock") != 0 and not is_system_entry(name):
         (<int*>kinds)[0] |= ENTRY_OTHER
 
 
