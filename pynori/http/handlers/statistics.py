@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -103,7 +104,7 @@ def storage_report(request: Request) -> Response:
     journals = [
         {"Number": int(name.removeprefix("journal."), 16), "AllocatedSpaceInBytes": size}
         for name, size in sorted(report.files.items())
-        if name.startswith("journal.")
+        if re.fullmatch(r"journal\.[0-9a-f]{16}", name)
     ]
     trees = [
         {
