@@ -13,8 +13,13 @@ import pynori
 from pynori.cli.check import check_of_database
 from pynori.cli.compact import compact_closed
 from pynori.cluster.consensus.store import Store, encrypt_store
+from pynori.cluster.recovery import folder_marks
+from pynori.cluster.recovery.folder_marks import Origin
+from pynori.config.options import Settings
 from pynori.runtime.files import replacement
 from pynori.security.key_ring import is_encrypted
+from pynori.server.process.data_directory import DataDirectory
+from pynori.server.security.master_key import open_ring
 from tests.backup.test_commands import run as command
 from tests.encrypted import KEY
 
@@ -162,3 +167,26 @@ def test_a_file_of_a_user_stays_and_the_mark_of_the_old_files_goes(tmp_path, nam
     replacement.replace_files(tmp_path / "old", tmp_path / "new")
     assert (tmp_path / "old" / name).read_text() == "text"
     assert not (tmp_path / "old/origin.json").exists()
+
+
+@pytest.mark.parametrize("origin", Origin)
+@pytest.mark.parametrize("can_exchange", [True, False])
+def test_encrypting_an_old_copy_of_the_state_does_not_make_it_current(
+    certificates, tmp_path, monkeypatch, origin, can_exchange
+):
+    directory = DataDirectory.acquire(tmp_path / "data")
+    folder = directory.system
+    Store.open(folder).close()
+    folder_marks.write_mark(folder, is_old=origin is Origin.COPIED)
+    if origin is Origin.REBOOTED:
+        monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "a later boot")
+    if not can_exchange:
+        monkeypatch.setattr(replacement, "exchange", refuse)
+    (tmp_path / "master.key").write_text(KEY.text())
+    settings = Settings(data_dir=directory.path, master_key_path=tmp_path / "master.key", **certificates.settings)
+    try:
+        open_ring(settings, directory)
+    finally:
+        directory.release()
+    assert is_encrypted(folder)
+    assert folder_marks.read_mark(folder).origin is origin

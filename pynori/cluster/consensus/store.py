@@ -343,7 +343,7 @@ def _environment(directory: Path, key: Key | None) -> Env:
 def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Key], None] | None = None) -> None:
     """Replace a closed store with an encrypted copy. A call after a crash finishes the work.
 
-    `make_copy` is for environments other than the cluster's state. It gets the folder, the new folder and the key.
+    `make_copy` takes the place of `copy_store`. It gets the folder, the new folder and the key.
     """
     directory = directory.resolve()
     finish_replacement(directory)
@@ -353,7 +353,7 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
     if is_encrypted(directory):
         return
     try:
-        (make_copy or _copy_store)(directory, copy, key)
+        (make_copy or copy_store)(directory, copy, key)
     except BaseException:
         shutil.rmtree(copy, ignore_errors=True)  # it may have filled the disk
         raise
@@ -375,7 +375,7 @@ def _folders_of_copy(directory: Path) -> tuple[Path, Path]:
     return directory.with_name(f"{directory.name}.removed"), directory.with_name(f".{directory.name}.removed")
 
 
-def _copy_store(directory: Path, copy: Path, key: Key) -> None:
+def copy_store(directory: Path, copy: Path, key: Key) -> None:
     with _environment(directory, None) as source:
         _copy_trees(source, copy, key)
 

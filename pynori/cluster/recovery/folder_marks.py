@@ -102,6 +102,20 @@ def write_mark(folder: Path, group: str = "", *, is_old: bool = False) -> None:
             earlier_seal.unlink()
 
 
+def carry_mark(folder: Path, replacement: Path) -> None:
+    """Make the files that will replace a folder's as doubtful as those are, or raise OSError."""
+    mark = read_mark(folder)
+    if mark.origin is Origin.SAME:
+        return
+    if mark.origin is Origin.COPIED:
+        record = msgspec.json.encode(_Record(boot_id(folder), 0, [], mark.group))
+    else:
+        record = (folder / RECORD).read_bytes()  # Without its seal, a record of another boot still says REBOOTED.
+    (replacement / RECORD).write_bytes(record)
+    _sync_file(replacement / RECORD)
+    sync_directory(replacement)
+
+
 def mark_as_detached(folder: Path) -> None:
     """Make the database in a folder take a new id when it is next opened, or raise OSError.
 

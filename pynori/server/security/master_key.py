@@ -15,7 +15,8 @@ from pathlib import Path
 from pynori_core.base import EngineError
 from pynori_core.storage import Env
 
-from pynori.cluster.consensus.store import encrypt_kept_copy, encrypt_store
+from pynori.cluster.consensus.store import copy_store, encrypt_kept_copy, encrypt_store
+from pynori.cluster.recovery.folder_marks import carry_mark
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
 from pynori.runtime.files import filesystem
@@ -98,7 +99,7 @@ def _encrypt_state(directory: DataDirectory, key: Key) -> None:
     without a master key.
     """
     try:
-        encrypt_store(directory.system, key)
+        encrypt_store(directory.system, key, _copy_with_mark)
     except (EngineError, OSError) as error:
         with contextlib.suppress(EngineError):
             Env.open(directory.system, read_only=True).close()  # proves that the state needs no key
@@ -152,3 +153,9 @@ def _output_of(program: str, arguments: str, timeout_seconds: int) -> Key:
     if process.returncode != 0:
         raise CannotStart(f"{name} has failed with exit code {process.returncode}")
     return Key(output, f"{name}: its output")
+
+
+def _copy_with_mark(system: Path, copy: Path, key: Key) -> None:
+    """Copy the cluster's state. Recovery judges its age only afterwards, so an old copy must still look old."""
+    copy_store(system, copy, key)
+    carry_mark(system, copy)
