@@ -19,6 +19,7 @@ from pynori_core.storage import Env
 
 from pynori import limits
 from pynori.cluster.consensus.store import encrypt_store
+from pynori.cluster.recovery.folder_marks import carry_mark
 from pynori.keyvalue.replicas import NODE_STORE
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.files import filesystem
@@ -167,3 +168,4 @@ def _copy(directory: Path, copy: Path, key: Key) -> None:
                         batch, size_bytes = Batch(), 0
         new.write(batch)
         new.flush()  # or the first start would replay a long journal
+    carry_mark(directory, copy)

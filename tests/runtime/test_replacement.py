@@ -1,5 +1,6 @@
 """Compaction and the first start with a master key work where folders cannot exchange names, and survive a crash."""
 
+import asyncio
 import errno
 import itertools
 import os
@@ -16,6 +17,7 @@ from pynori.cluster.consensus.store import Store, encrypt_store
 from pynori.cluster.recovery import folder_marks
 from pynori.cluster.recovery.folder_marks import Origin
 from pynori.config.options import Settings
+from pynori.keyvalue.disk import LsmDisk
 from pynori.runtime.files import replacement
 from pynori.security.key_ring import is_encrypted
 from pynori.server.process.data_directory import DataDirectory
@@ -190,3 +192,13 @@ def test_encrypting_an_old_copy_of_the_state_does_not_make_it_current(
         directory.release()
     assert is_encrypted(folder)
     assert folder_marks.read_mark(folder).origin is origin
+
+
+def test_encrypted_shards_still_show_a_reboot(tmp_path, monkeypatch):
+    folder = tmp_path / "shards"
+    asyncio.run(LsmDisk.open(folder).close())
+    folder_marks.write_mark(folder)
+    monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "a later boot")
+    asyncio.run(LsmDisk.open(folder, key=KEY).close())
+    assert is_encrypted(folder)
+    assert folder_marks.read_mark(folder).origin is Origin.REBOOTED
