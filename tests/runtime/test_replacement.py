@@ -6,6 +6,7 @@ import itertools
 import os
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -169,6 +170,17 @@ def test_a_file_of_a_user_stays_and_the_mark_of_the_old_files_goes(tmp_path, nam
     replacement.replace_files(tmp_path / "old", tmp_path / "new")
     assert (tmp_path / "old" / name).read_text() == "text"
     assert not (tmp_path / "old/origin.json").exists()
+
+
+def test_a_link_to_another_disk_is_replaced_and_a_file_of_a_user_stays(tmp_path):
+    fill(tmp_path / "new")
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as disk:
+        pynori.open(disk).close()
+        Path(disk, "notes.txt").write_text("text")
+        (tmp_path / "old").symlink_to(disk)
+        replacement.replace_files(tmp_path / "old", tmp_path / "new")
+        assert Path(disk, "notes.txt").read_text() == "text"
+    assert numbers(tmp_path / "old") == list(range(10, 20))
 
 
 @pytest.mark.parametrize("origin", Origin)

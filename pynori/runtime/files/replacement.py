@@ -73,7 +73,9 @@ def replace_files(folder: Path, new: Path, in_place: bool = False) -> None:
 def _replace(folder: Path, new: Path) -> None:
     others = {name for name in os.listdir(folder) if not ENVIRONMENT_FILE.fullmatch(name)} - {"lock", JOURNALS}
     companions = set(filter(_COMPANION.fullmatch, others))
-    if others != companions or not _try_exchange(folder, new):
+    # The exchange of a link leaves its target as it is. That may be on another disk, where no rename can take `new`.
+    may_exchange = others == companions or filesystem.is_symlink(folder)
+    if not may_exchange or not _try_exchange(folder, new):
         _replace_in_place(folder, new, companions)
 
 
