@@ -28,7 +28,7 @@ from pynori.security.keys import KEY_SIZE_BYTES, Key
 # An environment has the first of these, a data directory the second, and a folder of journals the third.
 _SIGNS_OF_DATA = (DATA_FILE, "PYNORI", f"{JOURNALS_OWNER}/{DATA_FILE}")
 _OWN_FILE = re.compile(
-    r".+\.(pynori|sealed|sealed\.copy)|journal\.[0-9a-f]{16}|PYNORI|lock"
+    r".+\.(pynori|sealed|sealed\.copy)|(journal|run)\.[0-9a-f]{16}|PYNORI|lock"
     r"|(alerts|certificates|configuration|embedding|indexes|origin|peers|queries|run)\.json"
 )
 _BACKUP_NAME = re.compile(r".+\.pynori-[a-z-]*(backup|snapshot)")

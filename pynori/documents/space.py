@@ -12,6 +12,7 @@ from pynori_core.tools import space
 
 from pynori.documents.kinds import Kind
 from pynori.runtime.files import filesystem
+from pynori.runtime.files.folders import JOURNAL_FILE
 
 if TYPE_CHECKING:
     from pynori_core.tools import CollectionSpace, TreeSpace
@@ -31,7 +32,7 @@ class SpaceReport:
 
     @property
     def journal_bytes(self) -> int:
-        return sum(size for name, size in self.files.items() if name.startswith("journal."))
+        return sum(size for name, size in self.files.items() if JOURNAL_FILE.fullmatch(name))
 
     @classmethod
     def of(cls, store: DocumentStore, directory: Path | None, *, collections: bool = False) -> SpaceReport:

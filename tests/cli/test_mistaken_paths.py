@@ -35,7 +35,7 @@ def run(command):
 def test_an_output_does_not_replace_a_file_of_a_database(tmp_path, command):
     (tmp_path / "link").symlink_to("shop/data.pynori")
     journal = next((tmp_path / "shop").glob("journal.*"))
-    for output in ("shop/data.pynori", f"shop/{journal.name}", "shop/indexes.json", "link"):
+    for output in ("shop/data.pynori", f"shop/{journal.name}", f"shop/run.{7:016x}", "shop/indexes.json", "link"):
         result = run(f"{command} {output}")
         assert result.exit_code == 1 and "is a file of a database" in result.output, result.output
     for output in ("shop/notes.jsonl", "shop/notes.jsonl", "indexes.json"):
@@ -97,6 +97,8 @@ def test_a_compaction_keeps_what_a_user_has_put_into_the_folder(certificates, tm
             await ok(node, "PUT", "/databases/Shop/docs?id=notes/1", NOTE)
             export.parent.mkdir()
             export.write_text("kept")
+            export.parent.with_name("journal.csv").write_text("not a journal")
+            await ok(node, "GET", "/databases/Shop/debug/storage/report")
             await operate(node, "/admin/compact", {"DatabaseName": "Shop", "Documents": True})
             await ok(node, "GET", "/databases/Shop/docs?id=notes/1")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -16,6 +15,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import size_shape
 from pynori.http.handlers.request_ids import ticket_field
 from pynori.indexes import statistics as index_statistics
+from pynori.runtime.files.folders import JOURNAL_FILE
 
 
 def healthcheck(request: Request) -> Response:
@@ -104,7 +104,7 @@ def storage_report(request: Request) -> Response:
     journals = [
         {"Number": int(name.removeprefix("journal."), 16), "AllocatedSpaceInBytes": size}
         for name, size in sorted(report.files.items())
-        if re.fullmatch(r"journal\.[0-9a-f]{16}", name)
+        if JOURNAL_FILE.fullmatch(name)
     ]
     trees = [
         {

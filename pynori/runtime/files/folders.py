@@ -25,7 +25,8 @@ PUT_ASIDE: Final = re.compile(r".+\.[0-9a-f]{8}\.old")  # the name of an instanc
 JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
 DATA_FILE: Final = "data.pynori"
 # Pynori removes only what has one of its own names, since users put files beside those of a database.
-ENVIRONMENT_FILE: Final = re.compile(r"(data|seals)\.pynori|journal\.([0-9a-f]{16}|restoring)")
+JOURNAL_FILE: Final = re.compile(r"journal\.[0-9a-f]{16}")
+ENVIRONMENT_FILE: Final = re.compile(rf"(data|seals)\.pynori|{JOURNAL_FILE.pattern}|journal\.restoring")
 _TEMPORARY = re.compile(r"\.(compacting|copying|creating|deleted|making|purging|renewing|restoring|snapshot)-")
 _HEADER_OFFSETS = (0, 65_536)
 _HEADER_SIZE_BYTES = 512

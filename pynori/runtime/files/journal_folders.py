@@ -10,18 +10,19 @@ from __future__ import annotations
 import shutil
 import tempfile
 from pathlib import Path
-from typing import Final
 
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import ENVIRONMENT_FILE, JOURNALS, JOURNALS_OWNER, own_journals, sync_directory
 from pynori.runtime.system.host import sync_file
 
-_PATTERN: Final = "journal.*"
-
 
 def journal_folder(folder: Path) -> Path:
     """Return the folder that holds the journals of the environment in `folder`."""
     return folder / (folder / JOURNALS).readlink() if filesystem.is_symlink(folder / JOURNALS) else folder
+
+
+def journals_in(folder: Path) -> list[Path]:
+    return [path for path in filesystem.glob(folder, "journal.*") if ENVIRONMENT_FILE.fullmatch(path.name)]
 
 
 def move_journals(folder: Path, root: Path | None, owner: Path | None = None) -> None:
@@ -63,16 +64,12 @@ def move_journals(folder: Path, root: Path | None, owner: Path | None = None) ->
 
 def _copy(source: Path, target: Path) -> None:
     _remove_journals(target)
-    for journal in _journals_in(source):
+    for journal in journals_in(source):
         with open(shutil.copy(journal, target), "rb") as copy:
             sync_file(copy.fileno())
     sync_directory(target)
 
 
 def _remove_journals(folder: Path) -> None:
-    for journal in _journals_in(folder):
+    for journal in journals_in(folder):
         journal.unlink()
-
-
-def _journals_in(folder: Path) -> list[Path]:
-    return [path for path in filesystem.glob(folder, _PATTERN) if ENVIRONMENT_FILE.fullmatch(path.name)]

@@ -18,8 +18,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.indexes.index import Index
 from pynori.limits import LIMIT_VALUES_STEP, LIMIT_VALUES_STEP_SIZE_BYTES
-from pynori.runtime.files import filesystem
-from pynori.runtime.files.journal_folders import journal_folder
+from pynori.runtime.files.journal_folders import journal_folder, journals_in
 
 JOURNAL_SHARE = 4
 PAGE_SIZE_BYTES = 8192  # ext/FORMAT.md
@@ -74,7 +73,7 @@ def pages_bytes(statistics: Mapping[str, int]) -> int:
 
 def _journal_bytes(folder: str) -> int:
     size_bytes = 0
-    for file in filesystem.glob(journal_folder(Path(folder)), "journal.*"):
+    for file in journals_in(journal_folder(Path(folder))):
         with contextlib.suppress(FileNotFoundError):  # it has been recycled
             size_bytes += file.stat().st_size
     return size_bytes
