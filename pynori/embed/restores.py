@@ -110,11 +110,13 @@ def _building(directory: Path) -> Iterator[Path]:
     Whatever a killed restore has left there is removed first.
     """
     hidden = directory.with_name(f".restoring-{directory.name}")
+    if filesystem.is_symlink(hidden):
+        raise AlreadyExists(f"{hidden} is a symbolic link, and a restore needs that name for its temporary folder")
     hidden.mkdir(0o700, parents=True, exist_ok=True)
     if (lock := FileLock.take(hidden)) is None:
         raise AlreadyExists(f"another process is restoring to {directory}")
     try:
-        for leftover in hidden.iterdir():
+        for leftover in filter(filesystem.is_dir, hidden.iterdir()):
             shutil.rmtree(leftover)
         yield hidden / directory.name
         (directory / _FINDER_FILE).unlink(missing_ok=True)

@@ -88,6 +88,26 @@ def test_a_backup_or_a_copy_among_the_indexes_stays(tmp_path):
     assert (tmp_path / "shop/Indexes/.copy/data.pynori").exists()
 
 
+@pytest.mark.parametrize(
+    ("command", "temporary"),
+    [
+        ("restore backups new", ".restoring-new"),
+        ("copy shop new", ".creating-new"),
+        ("compact shop", ".compacting-shop"),
+        ("compact shop", ".creating-.compacting-shop"),
+    ],
+)
+def test_a_link_with_the_name_of_a_temporary_folder_is_not_followed(tmp_path, command, temporary):
+    (tmp_path / "photos/2025").mkdir(parents=True)
+    photos = [tmp_path / "photos/a.jpg", tmp_path / "photos/2025/b.jpg"]
+    for photo in photos:
+        photo.touch()
+    (tmp_path / temporary).symlink_to("photos")
+    assert run("backup shop backups").exit_code == 0
+    assert run(command).exit_code != 0
+    assert all(photo.exists() for photo in photos)
+
+
 def test_a_compaction_keeps_what_a_user_has_put_into_the_folder(certificates, tmp_path):
     export = tmp_path / "data/Databases/Shop/exports/notes.jsonl"
 

@@ -779,6 +779,10 @@ cdef int disk_create_real(const char* directory, const char* allow_filesystem, D
     temporary_path(final, temporary)
     if in_place:
         strncpy(temporary, final, PATH_MAX_BYTES)
+    elif readlinkat(AT_FDCWD, temporary, holder, sizeof(holder)) >= 0:  # Its target would be emptied below.
+        error_set(error, E_INVALID, "%s is a symbolic link, and a creation needs that name for its temporary folder",
+                  temporary)
+        return E_INVALID
     elif make_directory(temporary, 0o700) != 0 and errno != EEXIST:
         return disk_error(error, errno, b"create", temporary, 0)
     result = disk_open_real(temporary, allow_filesystem, disk, error)
