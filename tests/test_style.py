@@ -110,6 +110,14 @@ def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
     assert not violations, "\n".join(violations)
 
 
+def test_timestamps_have_one_parser() -> None:
+    """What `datetime.fromisoformat` accepts depends on the version of Python, so `parse_timestamp` takes its place."""
+    sources = [*tracked_files(".py"), *tracked_files(".pyx")]
+    paths = [path for path in sources if path.is_relative_to(ROOT / "pynori") or path.is_relative_to(ROOT / "ext")]
+    violations = matching_lines(re.compile(r"(datetime|DATETIME)\.fromisoformat(?!`)"), paths)
+    assert not violations, "\n".join(violations)
+
+
 def test_the_manual_uses_standard_words() -> None:
     """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
     pages = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]

@@ -18,6 +18,7 @@ from functools import cached_property
 from typing import Any, Protocol
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.document import METADATA, decode, members_of, unwritable
 from pynori.api.precise_times import PreciseTime
@@ -168,7 +169,7 @@ class StoredLeaves:
 def is_shown_inexactly(text: bytes) -> bool:
     """Return whether a table loses the offset of a stored timestamp, or a float the digits of a number."""
     if text.startswith(b'"'):
-        return bool(datetime.fromisoformat(msgspec.json.decode(text)).utcoffset())
+        return bool(parse_timestamp(msgspec.json.decode(text)).utcoffset())
     return Decimal(text.decode()) != Decimal(repr(float(text)))
 
 
@@ -275,7 +276,7 @@ def _spells(cell: str, read: date | PreciseTime) -> bool:
     if not (_TIMESTAMP.fullmatch(cell) and moment_of(cell) and moment_of(text)):
         return False
     has_same_type = (":" in cell) == (":" in text)
-    has_same_offset = datetime.fromisoformat(cell).utcoffset() == datetime.fromisoformat(text).utcoffset()
+    has_same_offset = parse_timestamp(cell).utcoffset() == parse_timestamp(text).utcoffset()
     return has_same_type and has_same_offset and _instant(cell) == _instant(text)
 
 
@@ -301,7 +302,7 @@ def _instant(value: date | str) -> Hashable:
 
 def _has_zone(value: date | str) -> bool:
     if isinstance(value, str) and moment_of(value):
-        value = datetime.fromisoformat(value)
+        value = parse_timestamp(value)
     return getattr(value, "tzinfo", None) is not None
 
 

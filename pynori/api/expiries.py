@@ -16,6 +16,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 
+from pynori_core.timestamps import parse_timestamp
+
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import is_due
 from pynori.api.records import Stored
@@ -70,7 +72,7 @@ def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]
     if result.now is None:
         kept_ids = set() if is_expiration_enabled(backend) else set(ids)
     elif backend.is_cluster_wide:
-        now = datetime.fromisoformat(result.now)
+        now = parse_timestamp(result.now)
         kept_ids = {stored.id for stored in versions if not is_due(stored.json, now)}
     else:
         kept_ids = set(result.kept)

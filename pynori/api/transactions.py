@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterator
-from datetime import datetime
 from functools import partial
 from typing import TypeVar
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.api.backend import pause_ms
@@ -188,7 +189,7 @@ class Attempt:
             self._sweep_replaced(ids)
         kept_ids, database_time = expire(self._database.backend, ids)
         if kept_ids and database_time:
-            self.next_time = min(datetime.fromisoformat(database_time), self.next_time or SystemClock().now())
+            self.next_time = min(parse_timestamp(database_time), self.next_time or SystemClock().now())
             raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
 
     def _sweep_replaced(self, expired_ids: list[str]) -> None:

@@ -7,11 +7,12 @@ a reservation is a hash of a `Value`, so its form must stay that of version 0.3.
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC
 from decimal import Decimal
 from typing import Any, NamedTuple
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.document import members_of
 from pynori.api.names import folded
@@ -52,7 +53,7 @@ def value_of(rule: UniqueRule, members: Mapping[str, Any]) -> Value | None:
         if value is None or isinstance(value, dict | list):
             return None
         if (moment := moment_of(value)) is not None and 1 < moment.year < 9999:
-            if datetime.fromisoformat(value).tzinfo is None or not rule.compares_times(path):
+            if parse_timestamp(value).tzinfo is None or not rule.compares_times(path):
                 spellings.append(value)
             value = moment.astimezone(UTC).isoformat()
         elif rule.ignores_case and isinstance(value, str):

@@ -14,9 +14,10 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.precise_times import numpy_times, with_nanoseconds
-from pynori.runtime.time.builtin import Builtin, builtin_time
+from pynori.runtime.time.builtin import builtin_time
 
 MASKED = "**********"  # what pydantic writes in the place of a secret
 
@@ -130,10 +131,8 @@ def moment_of(value: Any) -> datetime | None:
     """Parse an ISO 8601 string as queries do, in UTC unless it has a time zone. Return None for any other value."""
     if not (isinstance(value, str) and value[4:5] == value[7:8] == "-"):
         return None
-    if value[11:13] == "24":  # Python accepts this hour from 3.14 on, and queries do not.
-        return None
     try:
-        moment = Builtin.DATETIME.fromisoformat(value)
+        moment = parse_timestamp(value)
     except ValueError:
         return None
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

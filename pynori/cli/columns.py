@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.runtime.reporting.log import one_line
 
@@ -36,4 +37,4 @@ def size(size_bytes: float) -> str:
 
 def utc(timestamp: str) -> str:
     """A timestamp of the wire, to the second."""
-    return f"{datetime.fromisoformat(timestamp):%Y-%m-%d %H:%M:%S} UTC"
+    return f"{parse_timestamp(timestamp):%Y-%m-%d %H:%M:%S} UTC"

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.backup.chains import only_one_shard, restore_points
 from pynori.backup.destinations import destination_at
@@ -115,7 +116,7 @@ def moment_of(text: str, now: datetime) -> datetime:
             raise ValueError("write it as 10:42, 2026-03-09 10:42 or 2026-03-09T09:42Z")
         day, hour, rest, zone = match.groups("")
         clock = f"{hour:0>2}{rest or ':00'}{zone.replace('UTC', 'Z')}"
-        moment = datetime.fromisoformat(f"{day or now.date()}T{clock}")
+        moment = parse_timestamp(f"{day or now.date()}T{clock}")
         if not day:
             moment = datetime.combine(now.astimezone(moment.tzinfo).date(), moment.timetz())
         moment = moment.astimezone()

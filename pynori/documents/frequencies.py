@@ -10,11 +10,12 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC
 from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.limits import FREQUENT_VALUES_COUNTED_MAX, FREQUENT_VALUES_LISTED_MAX
 
@@ -138,6 +139,6 @@ def _month_of(text: str) -> str | None:
     if match["offset"] is None:
         return text[:7]
     try:
-        return datetime.fromisoformat(text).astimezone(UTC).isoformat()[:7]
+        return parse_timestamp(text).astimezone(UTC).isoformat()[:7]
     except (ValueError, OverflowError):
         return None

@@ -24,6 +24,7 @@ from typing import Any, Protocol
 
 import msgspec
 from pynori_core.documents import Batch, format_ticks
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.number_search import SearchedDatabase, search
@@ -247,7 +248,7 @@ def _seconds_since(moment: str | None, now: datetime) -> float | None:
     if not moment:
         return None
     try:
-        parsed_time = datetime.fromisoformat(moment)
+        parsed_time = parse_timestamp(moment)
     except ValueError:
         return None
     return (now - (parsed_time if parsed_time.tzinfo else parsed_time.replace(tzinfo=UTC))).total_seconds()

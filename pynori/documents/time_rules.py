@@ -19,6 +19,7 @@ from datetime import UTC, datetime
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_of
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -74,10 +75,8 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
 
 def ticks_of_due_date(text: str) -> int | None:
     """Parse a date into ticks. Return None if the text is not a date."""
-    if text[11:13] == "24":  # Python accepts this hour from 3.14 on, and all nodes must agree.
-        return None
     try:
-        moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
+        moment = parse_timestamp(EMPTY_FRACTION.sub("", text))
     except ValueError:
         return None
     return max(0, wire_ticks(moment.replace(tzinfo=moment.tzinfo or UTC))) if DAY.match(text) else None

@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.numbers import id_prefix
@@ -203,7 +204,7 @@ def _plain(value: Any) -> Any:
 def _moment(value: Any) -> str | None:
     try:
         if isinstance(value, str):
-            moment = datetime.fromisoformat(value)
+            moment = parse_timestamp(value)
             return wire_time(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
         milliseconds = int(value["$numberLong"] if isinstance(value, dict) else value)
         return wire_time(_EPOCH + timedelta(milliseconds=milliseconds))

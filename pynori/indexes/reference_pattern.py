@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
+from pynori_core.timestamps import parse_timestamp
+
 from pynori.errors import CompilationError
 
 PROPERTY: Final = "PatternForOutputReduceToCollectionReferences"
@@ -100,6 +102,6 @@ def _date_part(timestamp: datetime, part: str) -> str:
 def _parse_timestamp(value: Any) -> datetime | None:
     try:
         # Seven digits of fractions are one more than a datetime has.
-        return datetime.fromisoformat(re.sub(r"(\.\d{6})\d+", r"\1", value)) if isinstance(value, str) else None
+        return parse_timestamp(re.sub(r"(\.\d{6})\d+", r"\1", value)) if isinstance(value, str) else None
     except ValueError:
         return None

@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Callable, Collection, Mapping
-from datetime import datetime
 from typing import Any
 
 from pynori_core.documents import Batch, key_of
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -123,7 +123,7 @@ def _checked_definition(name: str, given: Mapping[str, Any], check: Callable[[st
 def _check_timestamp(text: str) -> None:
     """Refuse a timestamp with which clients could not read the configuration."""
     try:
-        datetime.fromisoformat(text)
+        parse_timestamp(text)
     except ValueError:
         raise InvalidArgument(f"'LastModifiedTime' must be a timestamp, got '{text[:60]}'") from None
 

@@ -5,15 +5,39 @@ import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+from pynori_core.documents import series_time
+from pynori_core.timestamps import parse_timestamp
+
 from pynori.api.values import moment_of
 from pynori.documents.time_rules import ticks_of_due_date
 from pynori.runtime.net.client_context import create_client_context
 
 
-def test_the_hour_24_is_not_a_time():
-    for parse in (moment_of, ticks_of_due_date):
-        assert parse("2024-01-24T24:00:00") is None
-        assert parse("2024-01-24T23:24:24") is not None
+@pytest.mark.parametrize("time", ["24:00:00", "24:00", "00.5", "00:30.5", "00:00:00+00:90", "00:00:00+00:00:00.5"])
+def test_what_only_some_versions_accept_is_not_a_timestamp(time):
+    text = f"2024-01-24T{time}"
+    assert moment_of(text) is None
+    assert ticks_of_due_date(text) is None
+    with pytest.raises(ValueError, match="2024-01-24T"):
+        series_time(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "usual"),
+    [
+        ("2024-01-24", "2024-01-24T00:00:00"),
+        ("2024-W04-3t23", "2024-01-24T23:00:00"),
+        ("2024-01-24T23:24:24.1234567Z", "2024-01-24T23:24:24.123456+00:00"),
+        ("2024-01-24T23:24:24.Z", "2024-01-24T23:24:24+00:00"),
+        ("2024-01-24T23:24:24,5+02", "2024-01-24T23:24:24.500000+02:00"),
+        ("2024-01-24 23:24:24:123", "2024-01-24T23:24:24.123000"),
+        ("2024-01-24 23:24:24 -0530", "2024-01-24T23:24:24-05:30"),
+        ("20240124T232424123Z", "2024-01-24T23:24:24.123000+00:00"),
+    ],
+)
+def test_a_timestamp_has_the_value_that_python_3_11_gives_it(text, usual):
+    assert parse_timestamp(text).isoformat() == usual
 
 
 def test_an_authority_without_a_key_usage_is_trusted(tmp_path):

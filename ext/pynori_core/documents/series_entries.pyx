@@ -17,7 +17,8 @@ from pynori_core.encoding cimport (
 
 from datetime import UTC, datetime
 
-cdef object parse_moment = datetime.fromisoformat
+from pynori_core.timestamps import parse_timestamp
+
 cdef object NAIVE_ORIGIN = datetime(1, 1, 1)
 cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 
@@ -25,7 +26,7 @@ cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 cdef bint has_time_separators(str text) except -1:
     """Return whether a timestamp has its separators in the usual positions.
 
-    `fromisoformat` accepts any character for the T, and finds a time in 1701011200000 and 2026-01-01+02:00."""
+    `parse_timestamp` accepts other characters for the T, and finds a time in 2026-01-01+02:00."""
     cdef Py_ssize_t size = len(text)
     return size >= 10 and text[4] == "-" and text[7] == "-" and (size == 10 or text[10] in "Tt ") \
         and (size <= 13 or text[13] == ":") and (size <= 16 or text[16] not in ".,")
@@ -36,7 +37,7 @@ cdef int64_t series_time_of(object given) except -1:
     if isinstance(given, str):
         if not has_time_separators(given):
             raise ValueError(f"{given[:40]!r} is not a timestamp like 2026-12-31T23:59:59.999Z")
-        moment = parse_moment(given)
+        moment = parse_timestamp(given)
         span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
         time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000
     else:

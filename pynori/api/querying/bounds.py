@@ -34,6 +34,7 @@ from typing import Any
 from uuid import UUID
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.mapping.codec import MISFITS
 from pynori.api.querying.comparisons import Comparison
@@ -538,7 +539,7 @@ def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
         return None
     for day in (text[:10], text[:4] + rest_of_year):
         try:
-            return datetime.fromisoformat(day).replace(tzinfo=UTC) if LOOKS_LIKE_TIME(day) else None
+            return parse_timestamp(day).replace(tzinfo=UTC) if LOOKS_LIKE_TIME(day) else None
         except ValueError:
             continue
     return None

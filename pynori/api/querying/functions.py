@@ -9,9 +9,11 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from copy import copy
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, ClassVar
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.computed import SIGNS, Applied, Computed
 from pynori.api.mapping import shapes
@@ -60,7 +62,7 @@ class TimePart(Function):
     _part: ClassVar[str]
 
     def _apply(self, value: Any) -> Any:
-        return getattr(value if isinstance(value, date) else datetime.fromisoformat(value), self._part, 0)
+        return getattr(value if isinstance(value, date) else parse_timestamp(value), self._part, 0)
 
 
 class Year(TimePart):

@@ -11,11 +11,13 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
+from datetime import UTC
 from decimal import Decimal
 from operator import itemgetter
 from types import NoneType
 from typing import Any, ClassVar, Final, NamedTuple
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.errors import SqlFailed
@@ -541,7 +543,7 @@ class MySql(Dialect):
         """Return a value as a parameter. A timestamp is converted to UTC, since MySQL's types take no offset."""
         if isinstance(value, str) and column.type.startswith(("date", "timestamp")) and _WITH_ZONE.fullmatch(value):
             with suppress(ValueError):
-                return datetime.fromisoformat(_in_utc(value))
+                return parse_timestamp(_in_utc(value))
         if isinstance(value, Decimal) and abs(value.adjusted()) > 30:
             return str(value)  # the driver would write all its zeros
         return super()._value(value, column)
@@ -618,7 +620,7 @@ def _in_utc(value: Any) -> Any:
     if isinstance(value, str) and (parts := _WITH_ZONE.fullmatch(value)):
         seconds, fraction, zone = parts.groups("")
         with suppress(ValueError, OverflowError):
-            time = datetime.fromisoformat(seconds + zone.upper()).astimezone(UTC)
+            time = parse_timestamp(seconds + zone.upper()).astimezone(UTC)
             return time.replace(tzinfo=None).isoformat() + fraction
     return value
 

@@ -19,6 +19,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from pynori_core.documents import now_ticks
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.backup.destinations import Bucket, Destination, Folder
@@ -232,7 +233,7 @@ class ParquetTarget(Target):
 
     def _row(self, change: Any, load: Load[Any], version: int) -> Row:
         """Return a loaded object as a row, with the columns that the task fills: id, timestamp and version."""
-        seconds = int(datetime.fromisoformat(change.last_modified).timestamp())
+        seconds = int(parse_timestamp(change.last_modified).timestamp())
         row = load.fields | {self._id_column(load.name): change.id, TIME_COLUMN: seconds}
         if self._format > 1:
             row[VERSION_COLUMN] = version

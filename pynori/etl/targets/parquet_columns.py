@@ -11,6 +11,8 @@ from datetime import UTC, datetime
 from decimal import Context, Decimal
 from typing import Any, BinaryIO, Final
 
+from pynori_core.timestamps import parse_timestamp
+
 from pynori import limits
 from pynori.etl.script import TRANSFORMATION
 from pynori.etl.targets.base import Refused, encode
@@ -163,7 +165,7 @@ def _holds(type: str, number: int | Decimal) -> bool:
 def _time_of(text: str) -> datetime | None:
     """Parse a timestamp, or return None if the string is not one. Without an offset it is taken to be in UTC."""
     try:
-        time = datetime.fromisoformat(text) if _TIMESTAMP.fullmatch(text) else None
+        time = parse_timestamp(text) if _TIMESTAMP.fullmatch(text) else None
         return time and (time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC))
     except (ValueError, OverflowError):
         return None

@@ -8,6 +8,8 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from pynori_core.timestamps import parse_timestamp
+
 from pynori import limits
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state.certificates import Rights
@@ -72,7 +74,7 @@ def given_end(definition: dict[str, Any], now: datetime) -> datetime | None:
     if not text:
         return None
     try:
-        end = datetime.fromisoformat(text)
+        end = parse_timestamp(text)
         end = end.astimezone(UTC) if end.tzinfo else end.replace(tzinfo=UTC)
     except (ValueError, OverflowError):
         raise InvalidArgument(

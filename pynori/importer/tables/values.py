@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.runtime.time.clock import wire_time
 
@@ -102,7 +103,7 @@ def _short_date(formats: tuple[str, ...], text: str) -> str | None:
             if form != "iso":
                 moment, has_time = datetime.strptime(text, form), bool(re.search("%[HIXc]", form))
             elif _ISO_DATE.match(text):
-                moment, has_time = datetime.fromisoformat(text), not _ISO_DATE.fullmatch(text)
+                moment, has_time = parse_timestamp(text), not _ISO_DATE.fullmatch(text)
             else:
                 continue
             written = iso_moment(moment) if has_time else moment.date().isoformat()

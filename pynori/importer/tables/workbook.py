@@ -12,6 +12,7 @@ from typing import IO, NamedTuple
 
 from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601, to_excel
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.importer.rows import BrokenFile, batches, excerpt, too_long
@@ -118,7 +119,7 @@ class Sheet:
         Like a day number, its value is exact only to the millisecond.
         """
         try:
-            value = time.fromisoformat(text) if text[2:3] == ":" else datetime.fromisoformat(text).replace(tzinfo=None)
+            value = time.fromisoformat(text) if text[2:3] == ":" else parse_timestamp(text).replace(tzinfo=None)
         except ValueError:
             value = from_ISO8601(text)
         if isinstance(value, datetime) and not form.is_duration:

@@ -6,10 +6,11 @@ The general check of field types, `typed`, is defined in `pynori.parts.fields` a
 from __future__ import annotations
 
 import contextlib
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.errors import InvalidArgument, InvalidJson, LimitExceeded
 from pynori.limits import COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX, STATE_COMMAND_SIZE_BYTES_MAX
@@ -95,7 +96,7 @@ def expiry_of(value: ValueBody) -> int:
         text = msgspec.json.decode(value.metadata, type=ExpiringMetadata).expires
         if text is None:
             return 0
-        expires_at = datetime.fromisoformat(text)
+        expires_at = parse_timestamp(text)
         return wire_ticks(expires_at if expires_at.tzinfo is not None else expires_at.replace(tzinfo=UTC))
     except (msgspec.ValidationError, ValueError, OverflowError) as error:
         raise InvalidArgument(f"'@expires' of the value's metadata must be a timestamp: {error}") from None

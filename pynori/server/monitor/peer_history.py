@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 from typing import Any
 
 import msgspec
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.runtime.time.clock import Clock
@@ -67,5 +67,5 @@ class PeerHistory:
         for sample in history.samples:
             if sample.time not in known_times:
                 # Both timestamps are of the other node's clock, which may differ from this one.
-                age = datetime.fromisoformat(history.latest.time) - datetime.fromisoformat(sample.time)
+                age = parse_timestamp(history.latest.time) - parse_timestamp(sample.time)
                 copied.append((now_ms - age.total_seconds() * 1_000, sample))

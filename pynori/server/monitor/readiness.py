@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections import deque
-from datetime import datetime
 from typing import Any
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.cluster.model import keyvalue, strong, topology
@@ -49,7 +50,7 @@ def _disk(monitor: Monitor) -> Facts | None:
     facts = {"FreeBytes": free_bytes, "SizeBytes": size_bytes, "IsShort": is_short, "TrendBytes": 0, "TrendSeconds": 0}
     if samples := monitor.history.samples(limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS / 1_000):
         facts["TrendBytes"] = samples[0].disk_free_bytes - free_bytes
-        facts["TrendSeconds"] = round((monitor.clock.now() - datetime.fromisoformat(samples[0].time)).total_seconds())
+        facts["TrendSeconds"] = round((monitor.clock.now() - parse_timestamp(samples[0].time)).total_seconds())
     return facts
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from typing import Any
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.cluster.commands.subscriptions import TABLE
 from pynori.cluster.consensus.store import Changed
@@ -20,7 +20,7 @@ Status = dict[str, Any]
 
 
 def _acknowledged_at(status: Status) -> float:
-    return datetime.fromisoformat(time).timestamp() if (time := status["LastBatchAckTime"]) else 0
+    return parse_timestamp(time).timestamp() if (time := status["LastBatchAckTime"]) else 0
 
 
 # The name, the sentence, and the field of a status or a function of it.

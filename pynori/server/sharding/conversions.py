@@ -7,8 +7,10 @@ nodes. Nothing is stored until that begins: any node finds out what it waits for
 from __future__ import annotations
 
 import asyncio
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Final
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import ShardMap
@@ -71,7 +73,7 @@ class ShardConversions:
         """Return the resharding that converts a database, or raise why it cannot begin yet."""
         last = shard_map.settings["LastResharding"]
         if last and last["Outcome"].startswith("Failed"):
-            due_at = datetime.fromisoformat(last["EndedAt"]) + PAUSE
+            due_at = parse_timestamp(last["EndedAt"]) + PAUSE
             if self._clock.now() < due_at:
                 raise OperationFailed(f"the next attempt is at {wire_time(due_at)}. {last['Outcome']}")
         change = conversion_of(shard_map)

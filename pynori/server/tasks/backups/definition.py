@@ -16,6 +16,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
+from pynori_core.timestamps import parse_timestamp
+
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.retention import Restored, Retention
 from pynori.backup.schedule import LONG_AGO, Schedule, names_both_days
@@ -230,7 +232,7 @@ def _retention(policy: Mapping[str, Any]) -> Retention:
 def time_in(given: Mapping[str, Any], name: str) -> datetime | None:
     """Return the timestamp in a field as UTC, or None if the field is missing or invalid."""
     try:
-        return datetime.fromisoformat(str(given.get(name))).replace(tzinfo=UTC)
+        return parse_timestamp(str(given.get(name))).replace(tzinfo=UTC)
     except ValueError:
         return None
 

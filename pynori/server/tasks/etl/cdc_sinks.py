@@ -13,8 +13,9 @@ import sys
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
-from datetime import datetime
 from typing import Any
+
+from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, orphans_prefix_of
@@ -261,7 +262,7 @@ class CdcSink(Pipeline):
         progress = self.stored()
         now = self.site.clock.now()
         heard_at = self._activity.heard_at
-        batch_at = progress.succeeded_at and datetime.fromisoformat(progress.succeeded_at)
+        batch_at = progress.succeeded_at and parse_timestamp(progress.succeeded_at)
         return {
             "LastCheckpoint": progress.position.get("LastLsn"),
             "LastBatchTime": progress.succeeded_at,
@@ -338,7 +339,7 @@ class CdcSink(Pipeline):
         # Without a stream, the lag is the time since the source was last heard from, or else since the last batch.
         last_contact = self._activity.heard_at
         if not last_contact and (succeeded_at := self.stored().succeeded_at):
-            last_contact = datetime.fromisoformat(succeeded_at)
+            last_contact = parse_timestamp(succeeded_at)
         return (self.site.clock.now() - last_contact).total_seconds() if last_contact else 0.0
 
     def _has_task(self) -> bool:

@@ -1,0 +1,43 @@
+"""Parses timestamps in ISO 8601, with the same result on every version of Python.
+
+`datetime.fromisoformat` changes between versions in what it makes of unusual text, such as the hour 24 or an offset of
+90 minutes. Clients and nodes must agree on what is a timestamp, since that decides what a condition deletes and when a
+document expires. So the grammar is here, and Python sees only forms on which its versions agree. Python 3.11 accepts
+all of this grammar, with the same values.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+
+_USUAL = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:[0-5]\d)?)?", re.ASCII)
+_ANY = re.compile(
+    r"""
+    (?P<day> \d{4}-\d\d-\d\d | \d{8} | \d{4}-W\d\d(?:-\d)? | \d{4}W\d\d\d? )
+    (?:
+        \D (?!24) (?P<hour> \d\d )
+        (?:
+            (?P<colon> :? ) (?P<minute> \d\d )
+            (?: (?P=colon) (?P<second> \d\d ) (?: (?: [.,] | (?P=colon) (?=\d\d) ) (?P<fraction> \d+ ) )? )?
+        )?
+        (?: (?P<gap> [.\ ] )? (?P<zone> Z | [+-]\d\d (?: (?::[0-5]\d){1,2} | (?:[0-5]\d){1,2} )? ) )?
+    )?
+    """,
+    re.ASCII | re.VERBOSE,
+)
+_MICROSECOND_DIGITS = 6
+# While freezegun is active, `datetime` is a subclass.
+_BUILTIN_CLASSES: list[type[datetime]] = [base for base in datetime.__mro__ if base.__module__ == "datetime"]
+_parse_usual = _BUILTIN_CLASSES[0].fromisoformat
+
+
+def parse_timestamp(text: str) -> datetime:
+    """Return the moment that a text names, with a time zone only if the text has one. Raises: ValueError."""
+    if _USUAL.fullmatch(text):
+        return _parse_usual(text)
+    match = _ANY.fullmatch(text)
+    if match is None or (match["gap"] and 0 < len(match["fraction"] or "") < _MICROSECOND_DIGITS):
+        raise ValueError(f"Invalid isoformat string: {text!r}")
+    template = "{day}T{hour}:{minute}:{second}.{fraction}"
+    return _parse_usual(template.format_map(match.groupdict("00")) + (match["zone"] or ""))
