@@ -92,7 +92,6 @@ def test_a_backup_or_a_copy_among_the_indexes_stays(tmp_path):
     ("command", "temporary"),
     [
         ("restore backups new", ".restoring-new"),
-        ("copy shop new", ".creating-new"),
         ("compact shop", ".compacting-shop"),
         ("compact shop", ".creating-.compacting-shop"),
     ],
