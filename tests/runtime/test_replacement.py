@@ -180,6 +180,7 @@ def test_a_link_to_another_disk_is_replaced_and_a_file_of_a_user_stays(tmp_path)
         (tmp_path / "old").symlink_to(disk)
         replacement.replace_files(tmp_path / "old", tmp_path / "new")
         assert Path(disk, "notes.txt").read_text() == "text"
+        assert os.listdir(tmp_path) == ["old"]
     assert numbers(tmp_path / "old") == list(range(10, 20))
 
 

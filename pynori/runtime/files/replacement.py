@@ -77,6 +77,8 @@ def _replace(folder: Path, new: Path) -> None:
     may_exchange = others == companions or filesystem.is_symlink(folder)
     if not may_exchange or not _try_exchange(folder, new):
         _replace_in_place(folder, new, companions)
+    elif filesystem.is_symlink(new):
+        new.unlink()  # The caller removes only a folder, and the next replacement needs the name.
 
 
 def _try_exchange(folder: Path, new: Path) -> bool:
