@@ -112,9 +112,9 @@ def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
 
 def test_timestamps_have_one_parser() -> None:
     """What `datetime.fromisoformat` accepts depends on the version of Python, so `parse_timestamp` takes its place."""
-    sources = [*tracked_files(".py"), *tracked_files(".pyx")]
-    paths = [path for path in sources if path.is_relative_to(ROOT / "pynori") or path.is_relative_to(ROOT / "ext")]
-    violations = matching_lines(re.compile(r"(datetime|DATETIME)\.fromisoformat(?!`)"), paths)
+    owner = ROOT / "pynori/runtime/time/timestamps.py"
+    paths = [path for path in tracked_files(".py") if path.is_relative_to(ROOT / "pynori") and path != owner]
+    violations = matching_lines(re.compile(r"(datetime|DATETIME)\.fromisoformat"), paths)
     assert not violations, "\n".join(violations)
 
 

@@ -18,7 +18,6 @@ from functools import cached_property
 from typing import Any, Protocol
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.document import METADATA, decode, members_of, unwritable
 from pynori.api.precise_times import PreciseTime
@@ -26,6 +25,7 @@ from pynori.api.spellings import pair_items, with_stored_numbers
 from pynori.api.untyped import encode_untyped
 from pynori.api.values import moment_of, to_json
 from pynori.runtime.reporting.callers import warn_caller
+from pynori.runtime.time.timestamps import parse_timestamp
 
 Path = tuple[str | None, ...]
 Row = dict[str, Any]

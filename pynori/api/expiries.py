@@ -16,8 +16,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import is_due
 from pynori.api.records import Stored
@@ -25,6 +23,7 @@ from pynori.documents.wire import ExpiryResult
 from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
 from pynori.limits import EXPIRED_IDS_MAX
 from pynori.runtime.threadsafe.locking import Locked
+from pynori.runtime.time.timestamps import parse_timestamp
 
 
 class Expiries(Locked):

@@ -17,8 +17,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import TypeVar
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.api.backend import pause_ms
 from pynori.api.connected import Connected, Running, running_transactions
@@ -40,6 +38,7 @@ from pynori.errors import (
     SchemaViolation,
 )
 from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.timestamps import parse_timestamp
 
 T = TypeVar("T")
 ATTEMPTS_IN_REAL_TIME = 3  # The later ones all judge expiry by one time (`expiries.py`).

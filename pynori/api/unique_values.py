@@ -12,12 +12,12 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.document import members_of
 from pynori.api.names import folded
 from pynori.api.values import moment_of, to_json
 from pynori.documents.unique_rules import Path, UniqueRule
+from pynori.runtime.time.timestamps import parse_timestamp
 
 _EXPONENT_MAX = 400  # keeps the fraction of a number small
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode

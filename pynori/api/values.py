@@ -14,10 +14,10 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.precise_times import numpy_times, with_nanoseconds
 from pynori.runtime.time.builtin import builtin_time
+from pynori.runtime.time.timestamps import parse_timestamp
 
 MASKED = "**********"  # what pydantic writes in the place of a secret
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.runtime.reporting.log import one_line
+from pynori.runtime.time.timestamps import parse_timestamp
 
 Cell = str | int | float | None
 

@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.backup.chains import only_one_shard, restore_points
 from pynori.backup.destinations import destination_at
@@ -28,6 +27,7 @@ from pynori.errors import BackupDoesNotExist, InvalidArgument
 from pynori.limits import NEW_DATABASE_COPIES
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.security.keys import key_in
 
 TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?")

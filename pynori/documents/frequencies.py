@@ -15,9 +15,9 @@ from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.limits import FREQUENT_VALUES_COUNTED_MAX, FREQUENT_VALUES_LISTED_MAX
+from pynori.runtime.time.timestamps import parse_timestamp
 
 VALUE_CHARACTERS_MAX: Final = 500  # A longer string is not listed.
 _TIMESTAMP: Final = re.compile(

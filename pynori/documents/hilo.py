@@ -24,7 +24,6 @@ from typing import Any, Protocol
 
 import msgspec
 from pynori_core.documents import Batch, format_ticks
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.number_search import SearchedDatabase, search
@@ -32,6 +31,7 @@ from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocumen
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.time.clock import Clock, wire_ticks
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.text.filters import lower
 
 RANGE_SIZE_MIN = 32

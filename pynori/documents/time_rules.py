@@ -19,7 +19,6 @@ from datetime import UTC, datetime
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_of
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -29,6 +28,7 @@ from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, LimitExceeded, ShardUnavailable, with_our_errors
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
+from pynori.runtime.time.timestamps import parse_timestamp
 
 TICKS_SIZE_BYTES = 8  # a note's name is its due date in so many bytes, and then the document's key
 _CONFLICTS_MAX = 100  # in one call of `apply_to`; each means that someone else has written or swept a document

@@ -13,13 +13,13 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.numbers import id_prefix
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import Row, excerpt
 from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.timestamps import parse_timestamp
 
 Members = dict[str, msgspec.Raw]
 

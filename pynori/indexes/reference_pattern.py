@@ -11,9 +11,8 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.errors import CompilationError
+from pynori.runtime.time.timestamps import parse_timestamp
 
 PROPERTY: Final = "PatternForOutputReduceToCollectionReferences"
 _BRACE: Final = re.compile(r"\{([^{}:]+)(?::([^{}]+))?\}")

@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from pynori_core.documents import Batch, key_of
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -21,6 +20,7 @@ from pynori.parts.fields import NAMED_OBJECTS, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.schemas.child import check_schema
 from pynori.schemas.schema import Schema, compile_schema
 

@@ -6,12 +6,13 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from pynori_core.documents import series_time
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.values import moment_of
+from pynori.documents.series.times import time_of
 from pynori.documents.time_rules import ticks_of_due_date
+from pynori.errors import InvalidArgument
 from pynori.runtime.net.client_context import create_client_context
+from pynori.runtime.time.timestamps import parse_timestamp
 
 
 @pytest.mark.parametrize("time", ["24:00:00", "24:00", "00.5", "00:30.5", "00:00:00+00:90", "00:00:00+00:00:00.5"])
@@ -19,8 +20,8 @@ def test_what_only_some_versions_accept_is_not_a_timestamp(time):
     text = f"2024-01-24T{time}"
     assert moment_of(text) is None
     assert ticks_of_due_date(text) is None
-    with pytest.raises(ValueError, match="2024-01-24T"):
-        series_time(text)
+    with pytest.raises(InvalidArgument, match="2024-01-24T"):
+        time_of(text)
 
 
 @pytest.mark.parametrize(

@@ -17,8 +17,6 @@ from pynori_core.encoding cimport (
 
 from datetime import UTC, datetime
 
-from pynori_core.timestamps import parse_timestamp
-
 cdef object NAIVE_ORIGIN = datetime(1, 1, 1)
 cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 
@@ -26,18 +24,18 @@ cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 cdef bint has_time_separators(str text) except -1:
     """Return whether a timestamp has its separators in the usual positions.
 
-    `parse_timestamp` accepts other characters for the T, and finds a time in 2026-01-01+02:00."""
+    `fromisoformat` accepts any character for the T, and finds a time in 1701011200000 and 2026-01-01+02:00."""
     cdef Py_ssize_t size = len(text)
     return size >= 10 and text[4] == "-" and text[7] == "-" and (size == 10 or text[10] in "Tt ") \
         and (size <= 13 or text[13] == ":") and (size <= 16 or text[16] not in ".,")
 
 
-cdef int64_t series_time_of(object given) except -1:
+cdef int64_t series_time_of(object given, object parse) except -1:
     cdef int64_t time
     if isinstance(given, str):
         if not has_time_separators(given):
             raise ValueError(f"{given[:40]!r} is not a timestamp like 2026-12-31T23:59:59.999Z")
-        moment = parse_timestamp(given)
+        moment = parse(given)
         span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
         time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000
     else:
@@ -47,16 +45,19 @@ cdef int64_t series_time_of(object given) except -1:
     return time
 
 
-def series_time(given):
-    """The time of a text in ISO 8601, which is in UTC unless it says otherwise. Raises ValueError."""
-    return series_time_of(given)
+def series_time(given, parse=datetime.fromisoformat):
+    """The time of a text in ISO 8601, which is in UTC unless it says otherwise. Raises ValueError.
+
+    `parse` turns a text into a datetime.
+    """
+    return series_time_of(given, parse)
 
 
-cdef int series_entry_of(object given, uint32_t width_max, SeriesEntry* entry) except -1:
+cdef int series_entry_of(object given, object parse, uint32_t width_max, SeriesEntry* entry) except -1:
     """Validate a Python entry and fill in `entry`. Its tag points into the string of `given`, and is not copied."""
     cdef tuple values = tuple(given.values)
     cdef Text text
-    entry.time = series_time_of(given.time)
+    entry.time = series_time_of(given.time, parse)
     if not values:
         raise ValueError("it must contain at least one value")
     if len(values) > width_max:
@@ -78,10 +79,10 @@ cdef int series_entry_of(object given, uint32_t width_max, SeriesEntry* entry) e
     return 0
 
 
-def pack_entries(entries, uint32_t width_max):
+def pack_entries(entries, uint32_t width_max, parse=datetime.fromisoformat):
     """Objects with `time`, `values` and `tag` as a command carries them: (bytes, whether they are in order).
 
-    Raises ValueError, which says which entry is wrong.
+    `parse` is as for `series_time`. Raises ValueError, which says which entry is wrong.
     """
     cdef Output output
     cdef SeriesEntry entry
@@ -91,7 +92,7 @@ def pack_entries(entries, uint32_t width_max):
     try:
         for given in entries:
             number += 1
-            series_entry_of(given, min(width_max, <uint32_t>SERIES_WIDTH_MAX), &entry)
+            series_entry_of(given, parse, min(width_max, <uint32_t>SERIES_WIDTH_MAX), &entry)
             in_order = in_order and entry.time >= before
             before = entry.time
             series_pack(&output, &entry)

@@ -34,7 +34,6 @@ from typing import Any
 from uuid import UUID
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.api.mapping.codec import MISFITS
 from pynori.api.querying.comparisons import Comparison
@@ -57,6 +56,7 @@ from pynori.api.querying.conditions import (
 from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen, stored_form
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_of_items, negated
 from pynori.runtime.time.builtin import Builtin
+from pynori.runtime.time.timestamps import parse_timestamp
 
 EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart

@@ -13,8 +13,6 @@ from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, ClassVar
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.api.computed import SIGNS, Applied, Computed
 from pynori.api.mapping import shapes
 from pynori.api.querying.comparisons import Call, apply_function
@@ -23,6 +21,7 @@ from pynori.api.querying.paths import LISTS, FieldPath, Step, member_of
 from pynori.documents.scan_plans import LENGTH_MAX
 from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin
+from pynori.runtime.time.timestamps import parse_timestamp
 
 
 class Function(Computed):

@@ -18,6 +18,7 @@ from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.series.times import TIME_MAX, time_of
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import ID_SIZE_BYTES_MAX, SERIES_NAME_SIZE_BYTES_MAX, SERIES_VALUES_MAX
+from pynori.runtime.time.timestamps import parse_timestamp
 
 APPEND, DELETE, INCREMENT, COPY, NOTE_EXPIRY = range(5)
 ROLLUP_SEPARATOR: Final = "@"  # between the name of a series and that of a policy
@@ -122,11 +123,12 @@ class SeriesChange:
             return self
         width_max = SERIES_VALUES_MAX * (ROLLUP_WIDTH if ROLLUP_SEPARATOR in self._name else 1)
         try:
-            packed, is_in_order = pack_entries(entries, width_max)
+            packed, is_in_order = pack_entries(entries, width_max, parse_timestamp)
         except ValueError as error:
             raise self.refused(str(error)[:200]) from None
         if not is_in_order:
-            packed, _ = pack_entries(sorted(entries, key=lambda each: series_time(each.time)), width_max)
+            in_order = sorted(entries, key=lambda each: series_time(each.time, parse_timestamp))
+            packed, _ = pack_entries(in_order, width_max, parse_timestamp)
         return self._add_packed(operation, packed)
 
     def _add_packed(self, operation: int, packed: bytes) -> Self:

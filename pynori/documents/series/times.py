@@ -12,6 +12,7 @@ from pynori_core.documents import format_ticks, series_time
 from pynori_core.series import parse_ticks
 
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.timestamps import parse_timestamp
 
 TICKS_PER_MS: Final = 10_000
 DAY_MS: Final = 86_400_000
@@ -31,7 +32,7 @@ def time_of(text: object) -> int:
     """Parse an ISO 8601 timestamp, cut to milliseconds. Without an offset it is in UTC. Raises InvalidArgument."""
     try:
         if isinstance(text, str):
-            return series_time(text)
+            return series_time(text, parse_timestamp)
     except ValueError:
         pass
     raise InvalidArgument(f"expected a timestamp like 2026-12-31T23:59:59.999Z, got {str(text)[:40]!r}")

@@ -17,13 +17,12 @@ from operator import itemgetter
 from types import NoneType
 from typing import Any, ClassVar, Final, NamedTuple
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.errors import SqlFailed
 from pynori.etl.targets.base import METADATA, Refused, encode
 from pynori.etl.targets.sql_catalogs import Catalog, Layout, MySqlCatalog, PostgreSqlCatalog, Reference, SqliteCatalog
 from pynori.etl.targets.sql_faults import refusal_of
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.sql.addresses import Kind, SqlAddress
 from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
 

@@ -19,7 +19,6 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from pynori_core.documents import now_ticks
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.backup.destinations import Bucket, Destination, Folder
@@ -38,6 +37,7 @@ from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.system.extras import require_extra
+from pynori.runtime.time.timestamps import parse_timestamp
 
 FORMAT: Final = "FormatVersion"  # a field of a definition; without it the version is 1
 NEWEST_FORMAT: Final = 2

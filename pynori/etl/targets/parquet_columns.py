@@ -11,11 +11,10 @@ from datetime import UTC, datetime
 from decimal import Context, Decimal
 from typing import Any, BinaryIO, Final
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.etl.script import TRANSFORMATION
 from pynori.etl.targets.base import Refused, encode
+from pynori.runtime.time.timestamps import parse_timestamp
 
 Types = dict[str, str]  # Maps the name of a column to RavenDB's name for its type.
 Row = dict[str, Any]

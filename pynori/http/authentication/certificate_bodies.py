@@ -8,8 +8,6 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state.certificates import Rights
@@ -17,6 +15,7 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS, NAMESPACE_PREFIX
 from pynori.http.core.request import Request, one_spelling
 from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
 
 if TYPE_CHECKING:

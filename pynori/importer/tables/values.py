@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from datetime import datetime
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.timestamps import parse_timestamp
 
 Parser = Callable[[str], str | None]  # JSON, or None when the text is not of the type
 

@@ -12,13 +12,13 @@ from typing import IO, NamedTuple
 
 from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601, to_excel
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.importer.rows import BrokenFile, batches, excerpt, too_long
 from pynori.importer.tables.records import Record, TextCell
 from pynori.importer.tables.values import iso_moment
 from pynori.importer.tables.xlsx import Cell, SheetPart, Workbook
+from pynori.runtime.time.timestamps import parse_timestamp
 
 _ESCAPED = re.compile(r"_x(00[01][0-9A-F]|005F)_")  # a control character, or the underscore of such a text
 _LITERALS = re.compile(r'"[^"]*"|\[[^\]]*\]|\\.')  # of a format: text, colours and locales

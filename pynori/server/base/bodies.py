@@ -10,7 +10,6 @@ from datetime import UTC
 from typing import Any
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.errors import InvalidArgument, InvalidJson, LimitExceeded
 from pynori.limits import COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX, STATE_COMMAND_SIZE_BYTES_MAX
@@ -29,6 +28,7 @@ from pynori.parts.fields import (
 )
 from pynori.runtime.time.clock import wire_ticks
 from pynori.runtime.time.durations import timespan_ms
+from pynori.runtime.time.timestamps import parse_timestamp
 
 __all__ = [
     "NAMED_OBJECTS", "NAMED_TEXTS", "NUMBER", "OBJECT", "OBJECTS", "SWITCH", "TEXT", "TEXTS", "FieldType",

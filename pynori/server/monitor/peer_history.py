@@ -12,10 +12,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
-from pynori_core.timestamps import parse_timestamp
 
 from pynori import limits
 from pynori.runtime.time.clock import Clock
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.monitor.history import Sample
 
 _HOUR_MS = limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS

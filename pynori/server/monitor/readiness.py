@@ -6,13 +6,12 @@ import contextlib
 from collections import deque
 from typing import Any
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.cluster.model import keyvalue, strong, topology
 from pynori.cluster.model.sharding import plain_name
 from pynori.config import OPTIONS
 from pynori.errors import Unavailable
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.monitor.service import Monitor
 from pynori.server.services.backups.scheduler import Backups
 from pynori.server.strong.status import describe_local_members

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
-from pynori_core.timestamps import parse_timestamp
 
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 

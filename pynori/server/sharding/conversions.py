@@ -10,8 +10,6 @@ import asyncio
 from datetime import timedelta
 from typing import Final
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state import ClusterState
@@ -20,6 +18,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock, wire_time
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.sharding.changes import Plan, ShardChanges, conversion_of
 from pynori.server.sharding.status import progress
 from pynori.sharding.balancing import balancing_of

@@ -16,8 +16,6 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.retention import Restored, Retention
 from pynori.backup.schedule import LONG_AGO, Schedule, names_both_days
@@ -29,6 +27,7 @@ from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.system.extras import require_extra
 from pynori.runtime.system.host import is_within
 from pynori.runtime.time.durations import timespan_text
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.security.keys import Key
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_supported, typed
 

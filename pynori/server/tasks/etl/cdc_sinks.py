@@ -15,8 +15,6 @@ from concurrent.futures import Future
 from contextlib import closing, suppress
 from typing import Any
 
-from pynori_core.timestamps import parse_timestamp
-
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, orphans_prefix_of
 from pynori.cdc.capture import Capture, Plan
@@ -40,6 +38,7 @@ from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
 from pynori.server.tasks.etl.cdc_shards import ShardedHoldings, holdings_of
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site

@@ -11,6 +11,8 @@ from __future__ import annotations
 import re
 from datetime import datetime
 
+from pynori.runtime.time.builtin import Builtin
+
 _USUAL = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:[0-5]\d)?)?", re.ASCII)
 _ANY = re.compile(
     r"""
@@ -27,9 +29,7 @@ _ANY = re.compile(
     re.ASCII | re.VERBOSE,
 )
 _MICROSECOND_DIGITS = 6
-# While freezegun is active, `datetime` is a subclass.
-_BUILTIN_CLASSES: list[type[datetime]] = [base for base in datetime.__mro__ if base.__module__ == "datetime"]
-_parse_usual = _BUILTIN_CLASSES[0].fromisoformat
+_parse_usual = Builtin.DATETIME.fromisoformat
 
 
 def parse_timestamp(text: str) -> datetime:
