@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from typing import Final
 
 import msgspec
@@ -40,7 +41,16 @@ def lower(text: str) -> str:
 
 
 def _lower_character(character: str) -> str:
-    return character if character == "\u0130" else character.lower()
+    """Ask the engine, whose table stays that of Unicode 14, about each character that this Python would change."""
+    if character.lower() == character:
+        return character
+    return _lower_capital(character)
+
+
+@cache
+def _lower_capital(character: str) -> str:
+    [(term, _)] = engine.terms(character, engine.WHITESPACE | engine.LOWER)
+    return term
 
 
 def fold(text: str) -> str:
