@@ -111,10 +111,10 @@ def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
 
 
 def test_timestamps_have_one_parser() -> None:
-    """What `datetime.fromisoformat` accepts depends on the version of Python, so `parse_timestamp` takes its place."""
+    """What the parsers of `datetime` accept depends on the version of Python, so only one module calls them."""
     owner = ROOT / "pynori/runtime/time/timestamps.py"
     paths = [path for path in tracked_files(".py") if path.is_relative_to(ROOT / "pynori") and path != owner]
-    violations = matching_lines(re.compile(r"(datetime|DATETIME)\.fromisoformat"), paths)
+    violations = matching_lines(re.compile(r"(datetime|DATETIME)\.(fromisoformat|strptime)"), paths)
     assert not violations, "\n".join(violations)
 
 

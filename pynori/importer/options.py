@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from pynori.runtime.time.timestamps import expand_format, parse_formatted
+
 FORMS = ("json", "jsonl", "csv", "xlsx")
 TYPES = ("text", "number", "boolean", "date", "json")
 NO_SEPARATOR = "\x1f"  # the unit separator, which text does not hold
@@ -97,8 +99,9 @@ def _typed_column(text: str) -> tuple[str, str]:
 
 def _date_format(text: str) -> str:
     if text != "iso":
+        text = expand_format(text)
         try:
-            has_year = datetime.strptime(datetime(2001, 2, 3, tzinfo=UTC).strftime(text), text).year == 2001
+            has_year = parse_formatted(datetime(2001, 2, 3, tzinfo=UTC).strftime(text), text).year == 2001
         except (ValueError, re.error):
             has_year = False
         if not has_year:

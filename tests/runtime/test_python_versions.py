@@ -6,13 +6,18 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from click.testing import CliRunner
+from pynori_core.documents import key_of
 
+import pynori
 from pynori.api.values import moment_of
+from pynori.cli.main import Verbs
 from pynori.documents.series.times import time_of
 from pynori.documents.time_rules import ticks_of_due_date
 from pynori.errors import InvalidArgument
 from pynori.runtime.net.client_context import create_client_context
-from pynori.runtime.time.timestamps import parse_timestamp
+from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
+from pynori.text.filters import lower
 
 
 @pytest.mark.parametrize("time", ["24:00:00", "24:00", "00.5", "00:30.5", "00:00:00+00:90", "00:00:00+00:00:00.5"])
@@ -39,6 +44,28 @@ def test_what_only_some_versions_accept_is_not_a_timestamp(time):
 )
 def test_a_timestamp_has_the_value_that_python_3_11_gives_it(text, usual):
     assert parse_timestamp(text).isoformat() == usual
+
+
+def test_a_format_with_an_offset_needs_one():
+    assert parse_formatted("2024 +01:00", "%Y %z").isoformat() == "2024-01-01T00:00:00+01:00"
+    assert parse_formatted("2024 %z", "%Y %%z").year == 2024
+    with pytest.raises(ValueError, match="2024"):
+        parse_formatted("2024", "%Y%z")
+
+
+def test_an_import_takes_the_same_formats(tmp_path):
+    (tmp_path / "times.csv").write_text("id,at\n1,2024-03-05 10:30:15\n")
+    words = f"import {tmp_path}/times.csv --folder {tmp_path}/db --create --collection Times --date-format".split()
+    assert "%k is not supported" in CliRunner().invoke(Verbs(), [*words, "%F %k:%M:%S"]).output
+    assert CliRunner().invoke(Verbs(), [*words, "%F %T"]).exit_code == 0
+    with pynori.open(tmp_path / "db") as db:
+        assert [row["at"] for row in db.collection("Times")] == ["2024-03-05T10:30:15.0000000"]
+
+
+def test_python_lowers_each_character_as_the_engine_does():
+    characters = [chr(code) for code in range(1, 0x20000) if not 0xD800 <= code < 0xE000]
+    assert [each for each in characters if lower(each).encode() != key_of(each)] == []
+    assert lower("\ua7cb\ud800") == "\ua7cb\ud800"  # The first has a lower case from Unicode 16 on.
 
 
 def test_an_authority_without_a_key_usage_is_trusted(tmp_path):

@@ -15,7 +15,7 @@ from datetime import datetime
 import msgspec
 
 from pynori.runtime.time.clock import wire_time
-from pynori.runtime.time.timestamps import parse_timestamp
+from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
 
 Parser = Callable[[str], str | None]  # JSON, or None when the text is not of the type
 
@@ -101,7 +101,7 @@ def _short_date(formats: tuple[str, ...], text: str) -> str | None:
     for form in formats:
         try:
             if form != "iso":
-                moment, has_time = datetime.strptime(text, form), bool(re.search("%[HIXc]", form))
+                moment, has_time = parse_formatted(text, form), bool(re.search("%[HIXc]", form))
             elif _ISO_DATE.match(text):
                 moment, has_time = parse_timestamp(text), not _ISO_DATE.fullmatch(text)
             else:

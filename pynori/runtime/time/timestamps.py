@@ -1,4 +1,4 @@
-"""Parses timestamps in ISO 8601, with the same result on every version of Python.
+"""Parses timestamps, in ISO 8601 or by a format, with the same result on every version of Python.
 
 `datetime.fromisoformat` changes between versions in what it makes of unusual text, such as the hour 24 or an offset of
 90 minutes. Clients and nodes must agree on what is a timestamp, since that decides what a condition deletes and when a
@@ -29,6 +29,17 @@ _ANY = re.compile(
     re.ASCII | re.VERBOSE,
 )
 _MICROSECOND_DIGITS = 6
+_DIRECTIVE = re.compile(r"%[-:]?.?", re.DOTALL)
+_DIRECTIVES = frozenset(f"%{letter}" for letter in "aAbBcdfGHIjmMpSuUVwWxXyYzZ%")
+_SHORTHANDS = {
+    "%D": "%m/%d/%y",
+    "%F": "%Y-%m-%d",
+    "%R": "%H:%M",
+    "%T": "%H:%M:%S",
+    "%e": "%d",
+    "%:z": "%z",
+    **{f"%-{letter}": f"%{letter}" for letter in "dHIjmMS"},
+}
 _parse_usual = Builtin.DATETIME.fromisoformat
 
 
@@ -41,3 +52,20 @@ def parse_timestamp(text: str) -> datetime:
         raise ValueError(f"Invalid isoformat string: {text!r}")
     template = "{day}T{hour}:{minute}:{second}.{fraction}"
     return _parse_usual(template.format_map(match.groupdict("00")) + (match["zone"] or ""))
+
+
+def parse_formatted(text: str, form: str) -> datetime:
+    """Parse a text by a format of `strptime` that `expand_format` has returned. Raises: ValueError."""
+    moment = Builtin.DATETIME.strptime(text, form)
+    if moment.tzinfo is None and "%z" in _DIRECTIVE.findall(form):  # Python 3.15 takes the offset for optional.
+        raise ValueError(f"{text!r} lacks the offset of the format {form!r}")
+    return moment
+
+
+def expand_format(form: str) -> str:
+    """Return a format of `strptime` with only the directives of Python 3.11. Raises: ValueError for an unknown one."""
+    expanded = _DIRECTIVE.sub(lambda match: _SHORTHANDS.get(match[0], match[0]), form)
+    for directive in _DIRECTIVE.findall(expanded):
+        if directive not in _DIRECTIVES:
+            raise ValueError(f"the directive {directive} is not supported")
+    return expanded
