@@ -29,7 +29,7 @@ from pynori.api.mapping.contents import stored_options, with_item_kinds
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.models import Model, no_such_field
-from pynori.api.names import NAMES_CACHED
+from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.querying.rql_marks import is_mark_test, with_former_marks
 from pynori.api.querying.rql_spellings import Rename, has_former_name, tested_path, under_each_name
 from pynori.api.values import moment_of, to_json
@@ -369,7 +369,7 @@ def _key(value: Any, is_exact: bool) -> tuple[str, Any]:
     """Return a value as an index sees it: its type, and the form in which it is compared with others of that type."""
     if isinstance(value, str):
         moment = moment_of(value)
-        return ("string", value if is_exact else value.lower()) if moment is None else ("time", moment)
+        return ("string", value if is_exact else folded(value)) if moment is None else ("time", moment)
     return ("number", value) if type(value) in (int, float) else ("other", repr(value))
 
 
