@@ -59,7 +59,8 @@ def replace_files(folder: Path, new: Path, in_place: bool = False) -> None:
 
     Afterwards `new` either is gone or holds all that `folder` held; the caller removes it. Journals that are on
     another disk are replaced there. With `in_place`, the directory stays the same, and keeps its other files. So does
-    one with a file that is not the environment's, such as a backup that a user has put there.
+    one with a file that is not the environment's, such as a backup that a user has put there. If `folder` is a
+    symbolic link, `new` takes the place of the link, and its target stays as it is.
     """
     if (journals := own_journals(folder)) is not None:
         from pynori.runtime.files.journal_folders import move_journals
