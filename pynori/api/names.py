@@ -7,6 +7,7 @@ from functools import lru_cache
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.text.letter_case import to_upper
 
 NAMES_CACHED = 256
 IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
@@ -44,7 +45,7 @@ def collection_of_id(id: str) -> str | None:
 
 @lru_cache(NAMES_CACHED)
 def _collection_of_prefix(prefix: str) -> str | None:
-    return prefix[0].upper() + prefix[1:] if _NAME.fullmatch(prefix) else None
+    return to_upper(prefix[0]) + prefix[1:] if _NAME.fullmatch(prefix) else None
 
 
 def folded(name: str) -> str:

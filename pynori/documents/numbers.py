@@ -12,9 +12,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
+from pynori.text.letter_case import count_capitals, to_lower
 
 ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the highest number handed out.
 POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.
@@ -23,6 +25,7 @@ LOADED_AT_ONCE_MAX = 128  # Up to this many ids, loading them all is faster than
 MEASURED_BLOCK_SIZE_MIN = 100  # A smaller block is loaded, whatever the lengths of the ids with its prefix.
 MEASURED_IDS_MAX = 20_000  # Comparing their lengths takes about a millisecond.
 NO_DOCUMENTS = b'{"Results":[]}'
+_PREFIXES_CACHED = 256
 
 
 class NumberedDocuments(Protocol):
@@ -45,9 +48,10 @@ class DividedDocuments(ABC):
         """Return the result of `last_taken` in each place, or None if they cannot be asked for that now."""
 
 
+@lru_cache(_PREFIXES_CACHED)
 def id_prefix(collection: str) -> str:
     """The beginning of ids in a collection, as clients make them: people/ for People, OrderLines/ for OrderLines."""
-    return (collection if sum(letter.isupper() for letter in collection) > 1 else collection.lower()) + "/"
+    return (collection if count_capitals(collection) > 1 else to_lower(collection)) + "/"
 
 
 def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int = 1) -> int:

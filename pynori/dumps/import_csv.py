@@ -28,6 +28,7 @@ from pynori.importer.rows import BrokenFile
 from pynori.importer.source import peeked, unpacked
 from pynori.importer.tables.records import Dialect, Record, read_records
 from pynori.runtime.files.encodings import evident_encoding
+from pynori.text.letter_case import to_upper
 
 _LITERAL = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?|true|false|null")
 
@@ -107,7 +108,7 @@ def _document(paths: list[list[str]], record: Record, collection: str) -> tuple[
                 holder = holder.setdefault(name, {})
             holder[path[-1]] = cell if path[-1] in ("@id", "@collection") else _value(cell)
         metadata = document.setdefault("@metadata", {})
-        metadata["@collection"] = metadata.get("@collection") or collection[:1].upper() + collection[1:]
+        metadata["@collection"] = metadata.get("@collection") or to_upper(collection[:1]) + collection[1:]
         return str(metadata.get("@id", "")), msgspec.json.encode(document)
     except UnicodeEncodeError:
         raise InvalidArgument("it is not UTF-8; pynori import reads other encodings") from None

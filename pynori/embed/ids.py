@@ -18,6 +18,7 @@ from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, are_free, free_from
 from pynori.embed.store import NODE_TAG
 from pynori.errors import with_our_errors
+from pynori.text.letter_case import to_lower
 
 
 class NewIds:
@@ -47,7 +48,7 @@ class NewIds:
         """
         if not count:
             return []
-        tag = prefix[:-1].lower()
+        tag = to_lower(prefix[:-1])
         with self._lock:
             last_used, last_reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
             first = last_used + 1

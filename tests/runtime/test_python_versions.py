@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from pynori_core.documents import key_of
 
 import pynori
+from pynori.api.names import collection_of_id
 from pynori.api.values import moment_of
 from pynori.cli.main import Verbs
 from pynori.documents.series.times import time_of
@@ -66,6 +67,20 @@ def test_python_lowers_each_character_as_the_engine_does():
     characters = [chr(code) for code in range(1, 0x20000) if not 0xD800 <= code < 0xE000]
     assert [each for each in characters if lower(each).encode() != key_of(each)] == []
     assert lower("\ua7cb\ud800") == "\ua7cb\ud800"  # The first has a lower case from Unicode 16 on.
+
+
+@pytest.mark.parametrize(
+    ("collection", "id"),
+    [("\ua7cbx", "\ua7cbx/7"), ("A\ua7cb", "a\ua7cb/7"), ("ΠΕΛ", "ΠΕΛ/7"), ("İller", "i\u0307ller/7"), ("Éa", "éa/7")],
+)
+def test_a_collection_has_the_ids_that_python_3_11_gives_it(collection, id):
+    with pynori.open("mem://") as db:
+        db.collection(collection).put({}, id=7)
+        assert db.get(id) is not None
+
+
+def test_an_id_names_the_collection_that_it_does_in_python_3_11():
+    assert [collection_of_id(id) for id in ("\u0264x/1", "éa/1", "ßa/1")] == ["\u0264x", "Éa", "SSa"]
 
 
 def test_an_authority_without_a_key_usage_is_trusted(tmp_path):
