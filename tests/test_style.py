@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.letter_case import find_lowerings
 from tests.sources import parse, statements
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -115,6 +116,16 @@ def test_timestamps_have_one_parser() -> None:
     owner = ROOT / "pynori/runtime/time/timestamps.py"
     paths = [path for path in tracked_files(".py") if path.is_relative_to(ROOT / "pynori") and path != owner]
     violations = matching_lines(re.compile(r"(datetime|DATETIME)\.(fromisoformat|strptime)"), paths)
+    assert not violations, "\n".join(violations)
+
+
+def test_names_have_one_lower_case() -> None:
+    """`str.lower` depends on the version of Python, so `pynori.letters.to_lower` takes its place."""
+    package = ROOT / "pynori"
+    exempt = [package / "letters", package / "cluster/raft"]  # Raft lowers only the names of its enumerations.
+    sources = [path for path in tracked_files(".py") if path.is_relative_to(package)]
+    paths = [path for path in sources if not any(map(path.is_relative_to, exempt))]
+    violations = [f"{path.relative_to(ROOT)}:{node.lineno}" for path in paths for node in find_lowerings(parse(path))]
     assert not violations, "\n".join(violations)
 
 

@@ -45,6 +45,7 @@ from pynori.errors import (
     PynoriError,
     TimeoutExpired,
 )
+from pynori.letters import to_lower
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
@@ -438,7 +439,7 @@ class BulkPut:
         if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
             return [], {}
         strings = [key for key in keys if type(key) is str]
-        if list(map(self._spellings.setdefault, map(str.lower, strings), strings)) != strings:
+        if list(map(self._spellings.setdefault, map(to_lower, strings), strings)) != strings:
             return [], {}
         if "/" in joined:
             are_whole = self._column not in ID_COLUMNS and all(map(contains, names, repeat("/")))

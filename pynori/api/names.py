@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from pynori import limits
 from pynori.errors import InvalidArgument
-from pynori.text.letter_case import to_upper
+from pynori.letters import has_newer_character, to_lower, to_upper
 
 NAMES_CACHED = 256
 IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
@@ -45,7 +45,8 @@ def collection_of_id(id: str) -> str | None:
 
 @lru_cache(NAMES_CACHED)
 def _collection_of_prefix(prefix: str) -> str | None:
-    return to_upper(prefix[0]) + prefix[1:] if _NAME.fullmatch(prefix) else None
+    is_word = _NAME.fullmatch(prefix) and not has_newer_character(prefix)
+    return to_upper(prefix[0]) + prefix[1:] if is_word else None
 
 
 def folded(name: str) -> str:
@@ -54,7 +55,7 @@ def folded(name: str) -> str:
     `str.lower` gives other results for some Turkish and Greek letters.
     """
     if name.isascii():
-        return name.lower()
+        return to_lower(name)
     from pynori.text.filters import lower
 
     return lower(name)

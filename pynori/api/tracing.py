@@ -22,6 +22,7 @@ from typing import Any
 
 import pynori
 from pynori.api.inline import NeedsThread
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import SystemClock
 
 _TRACED = {
@@ -178,7 +179,7 @@ def _traced(method: Callable[..., Any], kind: type) -> Callable[..., Any]:
 
     operation = _OPERATIONS.get(method.__name__, method.__name__)
     if kind.__module__.endswith(".extensions"):
-        operation = f"{kind.__name__.lower()}.{operation}"
+        operation = f"{to_lower(kind.__name__)}.{operation}"
 
     @wraps(method)
     def traced(self: Any, /, *arguments: Any, **keywords: Any) -> Any:

@@ -23,6 +23,7 @@ from pynori.api.unique_values import quick_value_of
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import Path, UniqueRule, rules_of
 from pynori.errors import DocumentDoesNotFit, Forbidden, InvalidArgument, OperationFailed
+from pynori.letters import to_lower
 
 if TYPE_CHECKING:
     from pynori.api.connected import WriteCheck
@@ -111,7 +112,7 @@ def declare(backend: Backend, rule: UniqueRule) -> str | None:
         if rule.time_paths <= stored.time_paths:
             return None
         rule = msgspec.structs.replace(stored, time_paths=stored.time_paths | rule.time_paths)
-    rivals = [index for index in backend.indexes() if index["Name"].lower() == rule.name.lower()]
+    rivals = [index for index in backend.indexes() if to_lower(index["Name"]) == to_lower(rule.name)]
     if rivals and stored_form(rule, rules_of(rivals)) is None:
         advice = "Rename that."
         if rules_of(rivals):

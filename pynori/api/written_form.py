@@ -20,10 +20,11 @@ from pynori.api.mapping import dumpers, shapes
 from pynori.api.mapping.marks import sole_shape_marked
 from pynori.api.mapping.shapes import CLASSES_CACHED
 from pynori.api.models import Model, model_of
+from pynori.letters import to_lower
 from pynori.runtime.time.builtin import Builtin
 
 _SIMPLE_TYPES: Final = {
-    kind.__name__.lower(): kind for kind in (str, bool, int, Builtin.DATE, Builtin.DATETIME, UUID)
+    to_lower(kind.__name__): kind for kind in (str, bool, int, Builtin.DATE, Builtin.DATETIME, UUID)
 } | {"number": float}
 _LEADING_MARK: Final = re.compile(rb'\{"@class":"([^"\\]*)",')
 _NO_VALUE: Final[Any] = Annotated[int, msgspec.Meta(ge=1, le=0)]

@@ -30,6 +30,7 @@ import msgspec
 from pynori import limits
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Archived, Destination, Entry, Sink, checked_name
 from pynori.errors import InvalidArgument, StorageFailed
+from pynori.letters import is_printable
 from pynori.runtime.net.address import PORTS, Address
 from pynori.runtime.scheduling import jobs, threads
 from pynori.runtime.system.extras import require_extra
@@ -324,7 +325,7 @@ def _checked(given: Mapping[str, Any]) -> _Settings:
     for field, value in (("BucketName", settings.bucket_name), ("AwsRegionName", settings.aws_region_name)):
         if not re.fullmatch(r"\w[\w.-]{0,254}", value, re.ASCII):
             raise InvalidArgument(f"S3Settings: {field} must be a name of letters, digits, '.', '-' and '_'")
-    if not settings.remote_folder_name.isprintable():
+    if not is_printable(settings.remote_folder_name):
         raise InvalidArgument("S3Settings: RemoteFolderName must not contain a control character")
     if settings.server_side_encryption not in ("", "AES256", "aws:kms", "aws:kms:dsse"):
         raise InvalidArgument("S3Settings: ServerSideEncryption must be AES256, aws:kms or aws:kms:dsse")

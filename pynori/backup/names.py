@@ -15,6 +15,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Final, Literal
 
+from pynori.letters import to_lower
+
 Kind = Literal["full", "incremental", "snapshot"]
 
 _ENDINGS: Final[dict[Kind, str]] = {"full": "full-backup", "incremental": "incremental-backup", "snapshot": "snapshot"}
@@ -63,7 +65,7 @@ def folder_name(time: datetime, database: str, node_tag: str, kind: Kind) -> str
 
 
 def is_chain_of(folder: str, database: str) -> bool:
-    return owner_of(folder)[0].lower() == _shown(database).lower()
+    return to_lower(owner_of(folder)[0]) == to_lower(_shown(database))
 
 
 def file_name(time: datetime, kind: Kind, is_encrypted: bool) -> str:

@@ -16,6 +16,7 @@ from cronsim import CronSim, CronSimError
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 
 LONG_AGO: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _WORDS: Final = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
@@ -43,7 +44,8 @@ class Schedule:
                 _next_time(expression, self.zone, self.either_day, LONG_AGO)
             except (CronSimError, ValueError, StopIteration) as error:
                 raise InvalidArgument(
-                    f"{expression[:100]!r} is not a valid cron expression: {str(error).lower() or 'it never matches'}. "
+                    f"{expression[:100]!r} is not a valid cron expression: "
+                    f"{to_lower(str(error)) or 'it never matches'}. "
                     "The fields are minute, hour, day, month and weekday, as in '0 2 * * *'."
                 ) from None
 

@@ -23,6 +23,7 @@ from pynori.cdc.stored import delete_all, documents, key_of_document, may_have_f
 from pynori.cdc.validity import SHARED, Sparing
 from pynori.cdc.writer import REFUSALS, TooManyFailures, Writer
 from pynori.errors import BadRequest, Conflict, DocumentConflict, OperationFailed, StatementFailed
+from pynori.letters import to_lower
 from pynori.sql.postgresql import Session
 
 # Row-level security would hide rows from a load that replication sends. Turned off, it makes such a read an error.
@@ -135,7 +136,7 @@ class Loader:
         if not keys:
             return changes
         # Rows may spell a key in several ways, as 1 and 1.0. Then only the source can match them, key by key.
-        ids = {document_id(root.collection, key).lower() for key in keys}
+        ids = {to_lower(document_id(root.collection, key)) for key in keys}
         is_ambiguous = root.has_free_scale or len(ids) < len(keys)
         for table in root.walk():
             pieces = self._read(table, among(self._session, table, keys))
@@ -284,10 +285,10 @@ class Loader:
 
     def _leftovers(self, root: MappedTable, mark: Mark) -> Iterator[list[Key]]:
         """Yield pages of the keys of the documents that a load has not written since a mark."""
-        failed = {id.lower() for id in self._writer.failures}
-        failed.update(document_id(*document).lower() for document in self._writer.postponed)
+        failed = {to_lower(id) for id in self._writer.failures}
+        failed.update(to_lower(document_id(*document)) for document in self._writer.postponed)
         for page in documents(self._writer.holdings, f"{root.collection}/", mark):
-            keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
+            keys = (key_of_document(root, id, body) for id, body in page if to_lower(id) not in failed)
             yield [key for key in keys if key]
 
     def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:

@@ -22,6 +22,7 @@ from pynori.cdc.catalog import SourceTable, read_tables
 from pynori.cdc.definition import Column, Table
 from pynori.cdc.keys import Cast, KeyType, cast_between
 from pynori.errors import OperationFailed
+from pynori.letters import to_lower
 from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
 from pynori.sql.postgresql_types import ColumnType, ToJson, column_types, literals_of
@@ -135,7 +136,7 @@ class MappedTable:
         roots: the root tables, by their collections in lower case.
         """
         for link in self.definition.linked_tables:
-            linked = roots.get(link.linked_collection_name.lower())
+            linked = roots.get(to_lower(link.linked_collection_name))
             if linked is None or len(linked.places[0]) != len(link.join_columns):
                 continue
             if any(casts := self._casts_to(linked, link.join_columns)):
@@ -354,7 +355,7 @@ def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
     sources = read_tables(session, {member.source for table in tables for member in table.walk()})
     types = column_types(session, (column.type_oid for source in sources.values() for column in source.columns))
     roots = [MappedTable(table, None, sources, types) for table in tables]
-    by_collection = {root.collection.lower(): root for root in roots}
+    by_collection = {to_lower(root.collection): root for root in roots}
     for table in (table for root in roots for table in root.walk()):
         table.bind_links(by_collection)
     return roots

@@ -17,6 +17,7 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.durations import timespan_text
 from pynori.security.keys import key_in
@@ -50,7 +51,7 @@ class WithSubcommands(click.Command):
 
 def duration(text: str) -> str:
     """Convert a duration such as `90min` or `14d` to the TimeSpan string that the server expects."""
-    match = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", text.strip().lower())
+    match = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", to_lower(text.strip()))
     if match is None or match[2] not in UNITS_MS:
         raise click.BadParameter(f"a duration must be an integer with a unit ({', '.join(UNITS_MS)}), got {text!r}")
     return timespan_text(int(match[1]) * UNITS_MS[match[2]])
@@ -142,7 +143,9 @@ def now(url: str, database: str, name: str | None, incremental: bool) -> None:
     url, database = _locate(url, database, one=True)
     with server_at(url) as client:
         path, task_id = database_path(database, "/admin/backup/database"), _task(client, database, name)["TaskId"]
-        started = _start_when_idle(client, with_query(path, taskId=task_id, isFullBackup=str(not incremental).lower()))
+        started = _start_when_idle(
+            client, with_query(path, taskId=task_id, isFullBackup=to_lower(str(not incremental)))
+        )
         cluster = client.get_json("/cluster/topology")
     node = started["ResponsibleNode"]
     with server_at(url if node == cluster["NodeTag"] else cluster["Topology"]["AllNodes"][node]) as client:
@@ -265,7 +268,7 @@ def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
         expression, last = task[f"{kind}BackupFrequency"], task[f"Last{kind}Backup"]
         if expression or last:
             planned = f"'{expression}' {task['TimeZone'] or 'UTC'}" if expression else "not scheduled"
-            yield f"  {kind.lower():12} {planned}; last: {_time(last) if last else 'none'}"
+            yield f"  {to_lower(kind):12} {planned}; last: {_time(last) if last else 'none'}"
     for target in task["DestinationStatus"].values():
         if target["FileName"]:
             yield f"  {'file':12} {target['BackupDirectory']}/{target['FileName']}"

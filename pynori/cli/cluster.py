@@ -13,6 +13,7 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import RequestFailed, with_query
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.sharding.shard_names import describe_group
 
@@ -60,7 +61,7 @@ def status(url: str) -> None:
 def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
     """Add the node at ADDRESS to the cluster. The node must not have databases."""
     with server_at(url) as client:
-        client.request("PUT", with_query("/admin/cluster/node", url=address, watcher=str(watcher).lower(), tag=tag))
+        client.request("PUT", with_query("/admin/cluster/node", url=address, watcher=to_lower(str(watcher)), tag=tag))
     say(f"{address} has joined")
 
 
@@ -81,7 +82,7 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
     The command refuses if the members that remain and respond are not a majority.
     """
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
-        preview_path = with_query("/admin/cluster/node/remove/preview", nodeTag=tag, force=str(force).lower())
+        preview_path = with_query("/admin/cluster/node/remove/preview", nodeTag=tag, force=to_lower(str(force)))
         if dry_run:
             preview = client.get_json(preview_path)
             names = ", ".join(map(describe_group, preview["Databases"]))
@@ -237,7 +238,7 @@ def _spare(spare: int, down: int, abstaining: int, is_leaderless: bool) -> str:
 
 def _suspend(url: str, value: bool) -> None:
     with server_at(url) as client:
-        client.request("POST", with_query("/admin/cluster/observer/suspend", value=str(value).lower()))
+        client.request("POST", with_query("/admin/cluster/observer/suspend", value=to_lower(str(value))))
 
 
 def _reached(status: Any) -> str:
@@ -256,4 +257,4 @@ def _others(gossip: Any) -> str:
     names = names_of(gossip["ReachedBy"] if gossip["State"] == "Alive" else gossip["MissedBy"])
     if gossip["State"] == "Alive":
         return f"; reached by {names}" if names else ""
-    return f"; {gossip['State'].lower()}" + (f", nor by {names}" if names else "")
+    return f"; {to_lower(gossip['State'])}" + (f", nor by {names}" if names else "")

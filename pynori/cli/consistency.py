@@ -14,6 +14,7 @@ from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.cluster.model.strong import STRONG
 from pynori.errors import RouteNotFound
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
@@ -80,7 +81,7 @@ def _describe(status: Status) -> list[str]:
     lines = [f"{status['Name']} is {'strong' if is_strong else 'eventually consistent'}"]
     if status["IsConverting"]:
         reason = f", and waits: {with_names(status['WaitsFor'])}" if status["WaitsFor"] else ""
-        lines.append(f"it is being converted to {status['Wanted'].lower()} consistency{reason}")
+        lines.append(f"it is being converted to {to_lower(status['Wanted'])} consistency{reason}")
     if not is_strong:
         return lines
     if "Shards" not in status:

@@ -16,6 +16,7 @@ from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.cluster.model import strong
 from pynori.errors import RouteNotFound
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.sharding.shard_names import describe_group, split_name
 
@@ -215,7 +216,7 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
 def set_replication_factor(url: str, name: str, factor: int) -> None:
     """Set how many copies database NAME should have. `pynori cluster spread` makes those that are missing."""
     with server_at(url) as client:
-        is_one_group = name.lower() in map(str.lower, maintenance.groups_of(client))  # else the server says why not
+        is_one_group = to_lower(name) in map(to_lower, maintenance.groups_of(client))  # else the server says why not
         if is_one_group and factor < len(nodes := _nodes_of(client, name)):
             end(
                 exit_codes.FAILED,
@@ -274,7 +275,7 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
     if dry_run:
         repair, missing = False, None
     with server_at(url, VERIFY_WAIT_MS) as client:
-        path = with_query("/admin/databases/verify", name=name, repair=str(repair).lower(), missing=missing)
+        path = with_query("/admin/databases/verify", name=name, repair=to_lower(str(repair)), missing=missing)
         report = client.call("POST", path)
     if as_json:
         print_json(**report)
@@ -338,7 +339,7 @@ def _remaining_problems(name: str, report: dict[str, Any], has_repaired: bool) -
 def _describe_with_shards(client: HttpClient, name: str) -> str:
     """Return the name of a database for a message, with the number of its shards if it has any."""
     listed = client.get_json("/databases")["Databases"]
-    count = next((entry.get("ShardCount") for entry in listed if entry["Name"].lower() == name.lower()), None)
+    count = next((entry.get("ShardCount") for entry in listed if to_lower(entry["Name"]) == to_lower(name)), None)
     if not count:
         return describe_group(name)
     return f"{name} (the whole database, with {'1 shard' if count == 1 else f'all {count} shards'})"
@@ -348,7 +349,9 @@ def _nodes_of(client: HttpClient, name: str) -> list[str]:
     """Return the tags of the nodes that hold a database; none if there is no such database."""
     groups = maintenance.groups_of(client).items()
     matching = [
-        group for group_name, group in groups if name.lower() in (group_name.lower(), split_name(group_name.lower())[0])
+        group
+        for group_name, group in groups
+        if to_lower(name) in (to_lower(group_name), split_name(to_lower(group_name))[0])
     ]
     return list(dict.fromkeys(tag for group in matching for tag in group["Status"]))
 
@@ -356,7 +359,7 @@ def _nodes_of(client: HttpClient, name: str) -> list[str]:
 def _is_deletion_ignored(url: str, name: str, keep_files: bool, node: str | None = None) -> bool:
     """Return whether a lock would make a deletion do nothing. End the program if the server would refuse it."""
     path = with_query(
-        "/admin/databases/delete/preview", name=name, node=node, **{"keep-files": str(keep_files).lower()}
+        "/admin/databases/delete/preview", name=name, node=node, **{"keep-files": to_lower(str(keep_files))}
     )
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
         try:

@@ -14,6 +14,7 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, say, show
 from pynori.client.http import database_path, with_query
+from pynori.letters import to_lower
 from pynori.runtime.reporting.log import LEVELS
 from pynori.runtime.scheduling import threads
 
@@ -84,7 +85,7 @@ def slow_queries(url: str, node: str | None, database: str | None, follow: bool,
     """Print the queries that took Monitoring.SlowQueryInMs or longer, with the time of each stage."""
 
     def line(entry: Json) -> str:
-        stages = ", ".join(f"{name.lower()} {ms:,.0f}" for name, ms in entry["Stages"].items())
+        stages = ", ".join(f"{to_lower(name)} {ms:,.0f}" for name, ms in entry["Stages"].items())
         parameters = "" if entry["Parameters"] == "{}" else f" {entry['Parameters']}"
         head = f"{utc(entry['Time'])} {entry['Database']} {entry['Index']} {entry['DurationMs']:,.0f} ms ({stages})"
         trace = f" trace {entry['TraceId']}" if entry.get("TraceId") else ""
@@ -187,7 +188,7 @@ def raft(url: str, node: str | None, count: int, as_json: bool) -> None:
             for row in report["Entries"]
         )
         return [
-            f"node {name_of(report['Node'])}, {report['Role'].lower()} of term {report['Term']}; "
+            f"node {name_of(report['Node'])}, {to_lower(report['Role'])} of term {report['Term']}; "
             f"leader {name_of(figure(report['Leader']))}, voted for {name_of(figure(report['VotedFor']))}",
             f"log from {report['FirstIndex']} to {report['LastIndex']}, committed {report['CommitIndex']}, "
             f"applied {report['AppliedIndex']}",

@@ -18,6 +18,7 @@ from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.letters import to_lower
 from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.reporting.commands import format_command, format_options
 
@@ -171,7 +172,7 @@ def test(
         if script is not None:
             _set_script(task, _text_of(script))
         options = {"DocumentId": id, "IsDelete": delete, "PerformRolledBackTransaction": execute, "IncludeRows": True}
-        path, results = f"/admin/etl/{task['EtlType'].lower()}/test", []
+        path, results = f"/admin/etl/{to_lower(task['EtlType'])}/test", []
         for transform in _scripts_reading(remote, task["Transforms"], id):
             results.append(remote.call("POST", path, options | {"Configuration": task | {"Transforms": [transform]}}))
     if as_json:
@@ -191,11 +192,11 @@ def _scripts_reading(remote: Remote, transforms: list[dict[str, Any]], id: str) 
     if len(transforms) == 1:
         return transforms
     metadata = remote.call("GET", "/docs", id=id, metadataOnly="true")["Results"][0]["@metadata"]
-    collection = metadata.get("@collection", "@empty").lower()
+    collection = to_lower(metadata.get("@collection", "@empty"))
     matching = [
         transform
         for transform in transforms
-        if transform["ApplyToAllDocuments"] or collection in map(str.lower, transform["Collections"])
+        if transform["ApplyToAllDocuments"] or collection in map(to_lower, transform["Collections"])
     ]
     return matching or transforms[:1]
 
@@ -273,7 +274,7 @@ def _cells(task: Task, stats: dict[str, Any]) -> tuple[str, ...]:
         if stats.get(field)
     ]
     return (
-        states.get(stats["State"], stats["State"].lower()), name_of(task["ResponsibleNode"]["NodeTag"] or "-"),
+        states.get(stats["State"], to_lower(stats["State"])), name_of(task["ResponsibleNode"]["NodeTag"] or "-"),
         lag + (f" ({stats['LagSeconds']:,.0f} s)" if stats.get("LagSeconds") else ""),
         f"{time[:19].replace('T', ' ')}Z" if (time := stats["LastSuccessTime"]) else "never",
         f"{len(stats['FailedDocuments']):,}", ", ".join(holds) or "-",
@@ -294,7 +295,7 @@ def failures(database: str, name: str, as_json: bool) -> None:
     if as_json:
         print_json(failures=failed)
     else:
-        show(*(f"{failure['DocumentId']}  {failure['Step'].lower()}  {failure['Error']}" for failure in failed))
+        show(*(f"{failure['DocumentId']}  {to_lower(failure['Step'])}  {failure['Error']}" for failure in failed))
 
 
 @command.command()
@@ -306,7 +307,7 @@ def retry(database: str, name: str, discard: bool) -> None:
     """Try the failed documents again. A task that they have stopped goes on."""
     with remote_at(database) as remote:
         remote.call(
-            "POST", "/admin/etl/retry", configurationName=remote.task(name)["TaskName"], discard=str(discard).lower()
+            "POST", "/admin/etl/retry", configurationName=remote.task(name)["TaskName"], discard=to_lower(str(discard))
         )
 
 
@@ -376,12 +377,12 @@ def _set_script(task: dict[str, Any], source: str, tables: tuple[str, ...] = ())
         end(exit_codes.FAILED, f"--script needs a task with one script, but '{task['Name']}' has {count}")
     task["Transforms"][0]["Script"] = source
     if existing := task.get("SqlTables"):
-        names = {entry["TableName"].lower() for entry in existing}
+        names = {to_lower(entry["TableName"]) for entry in existing}
         for table in tables:
-            if table.partition(":")[0].lower() in names:
+            if to_lower(table.partition(":")[0]) in names:
                 raise click.UsageError(f"--table must name a table that the task does not have yet, got '{table}'")
         listed = sql_tables(source, tables, all(entry["InsertOnlyMode"] for entry in existing))
-        existing += [entry for entry in listed if entry["TableName"].lower() not in names]
+        existing += [entry for entry in listed if to_lower(entry["TableName"]) not in names]
 
 
 def _text_of(file: IO[bytes] | None) -> str:

@@ -10,6 +10,7 @@ from urllib.parse import unquote
 from pynori.backup.destinations_s3 import settings_at
 from pynori.errors import InvalidArgument
 from pynori.etl.definitions import Transform
+from pynori.letters import to_lower
 from pynori.runtime.net.address import parse_database_address
 from pynori.sql.addresses import is_sql_url, parse_address
 
@@ -30,7 +31,7 @@ def connection_string(url: str) -> dict[str, Any]:
     scheme, has_scheme, rest = url.partition("://")
     if is_sql_url(url):
         return {"Type": "Sql", "ConnectionString": url, "FactoryName": _FACTORIES[parse_address(url).kind]}
-    match scheme.lower() if has_scheme else "":
+    match to_lower(scheme) if has_scheme else "":
         case "http" | "https":
             try:
                 address, name = parse_database_address(url)
@@ -105,15 +106,15 @@ def parquet_fields(task: Mapping[str, Any], columns: Sequence[str], format_versi
     if task["EtlType"] != "Olap":
         raise InvalidArgument(f"{'--column' if columns else '--format-version'} does not apply to this kind of target")
     loaded = _loaded_by(task["Transforms"][0]["Script"])
-    tables = {table["TableName"].lower(): dict(table) for table in task["OlapTables"]}
+    tables = {to_lower(table["TableName"]): dict(table) for table in task["OlapTables"]}
     for column in columns:
         path, _, type = column.rpartition(":")
-        table = max((name for name in loaded if path.lower().startswith(f"{name.lower()}.")), key=len, default=None)
+        table = max((name for name in loaded if to_lower(path).startswith(f"{to_lower(name)}.")), key=len, default=None)
         if table is None:
             raise InvalidArgument(
                 f"--column must be TABLE.COLUMN:TYPE with a table that the script loads to, got '{column}'"
             )
-        declared = tables.setdefault(table.lower(), {"TableName": table, "DocumentIdColumn": None})
+        declared = tables.setdefault(to_lower(table), {"TableName": table, "DocumentIdColumn": None})
         declared.setdefault("Columns", {})[path[len(table) + 1 :]] = type
     return {"OlapTables": list(tables.values()), "FormatVersion": format_version}
 
@@ -123,10 +124,10 @@ def sql_tables(script: str, tables: Sequence[str], is_insert_only: bool) -> list
 
     Those that `--table` names come last, in that order.
     """
-    loaded = {name.lower(): name for name in _loaded_by(script)}
+    loaded = {to_lower(name): name for name in _loaded_by(script)}
     columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
     for name in columns:
-        if loaded.pop(name.lower(), None) is None:
+        if loaded.pop(to_lower(name), None) is None:
             named = ", ".join(_loaded_by(script)) or "none"
             raise InvalidArgument(f"--table must name a table that the script loads to ({named}), got '{name}'")
     return [

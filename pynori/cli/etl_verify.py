@@ -14,6 +14,7 @@ from pynori.cli.etl_remote import remote_at
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, print_json, say, show
 from pynori.client.http import database_path
+from pynori.letters import to_lower
 
 Report = dict[str, Any]
 
@@ -79,7 +80,7 @@ def command(
 
 def _lines(report: Report) -> Iterator[str]:
     for difference in report["Differences"]:
-        line = f"{difference['Kind'].lower():10}  {difference['Id']}  {difference['Detail']}"
+        line = f"{to_lower(difference['Kind']):10}  {difference['Id']}  {difference['Detail']}"
         if difference["IsRepaired"]:
             line += "  [repaired]"
         elif difference["Reason"]:
@@ -87,7 +88,7 @@ def _lines(report: Report) -> Iterator[str]:
         yield line
     if unlisted := sum(report["Counts"].values()) + report["Repaired"] - len(report["Differences"]):
         yield f"and {unlisted:,} more; see --limit"
-    counts = {kind.lower(): count for kind, count in report["Counts"].items()}
+    counts = {to_lower(kind): count for kind, count in report["Counts"].items()}
     counts |= {"repaired": report["Repaired"], "in flight and not compared": report["InFlight"]}
     parts = [f"{report['Checked']:,} checked", *(f"{count:,} {words}" for words, count in counts.items() if count)]
-    yield "; ".join([f"{report['Outcome'].lower()}: {', '.join(parts)}", *report["Obstacles"]])
+    yield "; ".join([f"{to_lower(report['Outcome'])}: {', '.join(parts)}", *report["Obstacles"]])

@@ -24,6 +24,7 @@ from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.importer.extensions import extension_kind
+from pynori.letters import to_lower
 
 _NO_EVIDENT_END = (
     "an incomplete export would go unnoticed: JSON lines have no end, and the response came through a proxy without "
@@ -187,4 +188,4 @@ def _documents(client: HttpClient, database: str, collection: str | None) -> Ite
 
 
 def _is_of(document: bytes, collection: str) -> bool:
-    return msgspec.json.decode(document, type=_Document).metadata.collection.lower() == collection.lower()
+    return to_lower(msgspec.json.decode(document, type=_Document).metadata.collection) == to_lower(collection)

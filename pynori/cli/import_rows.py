@@ -40,6 +40,7 @@ from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
 from pynori.importer.target import DatabaseFacts, Refused, Target, blames_document
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.security.sealed import is_sealed
 
@@ -280,9 +281,9 @@ class ImportRun:
         """
         file = self._file
         if isinstance(reader, SqlReader):
-            return Place(_state_folder() / f"sql-{digest(self._database.lower(), reader.kind, reader.statement)}")
+            return Place(_state_folder() / f"sql-{digest(to_lower(self._database), reader.kind, reader.statement)}")
         if file == STANDARD_INPUT or not filesystem.is_file(file) or file.parent in (Path("/dev"), Path("/dev/fd")):
-            name = digest(self._database.lower(), self._options.collection, reader.first_row())
+            name = digest(to_lower(self._database), self._options.collection, reader.first_row())
             return Place(_state_folder() / f"pipe-{name}")
         status = file.stat()
         if len(os.fsencode(file.name)) > _NAME_SIZE_BYTES_MAX or not os.access(file.parent, os.W_OK):

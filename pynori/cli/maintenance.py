@@ -18,6 +18,7 @@ from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.errors import DatabaseDoesNotExist
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
 from pynori.runtime.sharding.shard_names import SEPARATOR, describe_group, split_name
@@ -50,7 +51,7 @@ def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: 
     """
     with server_at(url, CALL_WAIT_MS) as client:
         route = "/admin/cluster/node/replace" + ("/preview" if dry_run else "")
-        path = with_query(route, nodeTag=tag, url=address, force=str(force).lower())
+        path = with_query(route, nodeTag=tag, url=address, force=to_lower(str(force)))
         response = client.call("GET" if dry_run else "POST", path)
         _show_moves(response["Moves"])
         if response["EmptyShards"]:
@@ -86,7 +87,7 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
     An instance is deleted only after its replacement is complete, and the other members have all its writes.
     """
     with server_at(url, CALL_WAIT_MS) as client:
-        path = with_query("/admin/cluster/spread", without=without, **{"dry-run": str(dry_run).lower()})
+        path = with_query("/admin/cluster/spread", without=without, **{"dry-run": to_lower(str(dry_run))})
         response = client.call("POST", path)
         _show_moves(moves := response["Moves"])
         leads = response.get("Leads", [])
@@ -164,7 +165,7 @@ def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | 
     """Move a backup, replication or ETL TASK, or a subscription, of database NAME to NODE."""
     with server_at(node_with(url, name)) as client:
         path = database_path(name, "/admin/tasks/move")
-        client.call("POST", with_query(path, taskName=task, node=node, pin=str(pin).lower(), type=kind))
+        client.call("POST", with_query(path, taskName=task, node=node, pin=to_lower(str(pin)), type=kind))
     _say_if_shard(name, "tasks")
     say(f"node {name_of(node)} runs '{task}'")
 
@@ -220,7 +221,9 @@ def set_limits(url: str, name: str, priority: str | None, background_mb: int | N
     changed = {key: str(value) for key, value in requested.items() if value is not None}
     with server_at(node_with(url, name)) as client:
         stored = _read_settings(client, name)
-        settings = {key: value for key, value in stored.items() if key.lower() not in map(str.lower, changed)} | changed
+        settings = {
+            key: value for key, value in stored.items() if to_lower(key) not in map(to_lower, changed)
+        } | changed
         if changed:
             client.call("PUT", database_path(name, "/admin/configuration/settings"), settings)
             _say_if_shard(name, "limits")
@@ -307,10 +310,10 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     route = "/admin/databases/repair" if is_reached else ON_NODE
     passed_on = {} if is_reached else {"node": node, "action": "repair"}
     with server_at(address if is_reached else url, CALL_WAIT_MS) as client:
-        response = client.call("POST", with_query(route, name=name, force=str(force).lower(), **passed_on))
+        response = client.call("POST", with_query(route, name=name, force=to_lower(str(force)), **passed_on))
         say_losses(response.get("Losses", ()))
         say(f"the files were deleted, and node {name_of(response['From'])} sends a new copy")
-        _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
+        _end_if_blocked(_wait_for_copies(client, lambda each: to_lower(each) == to_lower(name)))
     say(f"node {name_of(node)} has a new copy of {describe_group(name)}")
 
 
@@ -326,7 +329,7 @@ def recover(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
 
     Writes that have not reached NODE are lost. The other instances put their files aside, and take new copies.
     """
-    flags = {"force": str(force).lower(), "dry-run": str(dry_run).lower()}
+    flags = {"force": to_lower(str(force)), "dry-run": to_lower(str(dry_run))}
     with server_at(url, CALL_WAIT_MS) as client:
         response = client.call("POST", with_query("/admin/databases/recover", name=name, node=node, **flags))
     if dry_run:
@@ -344,7 +347,7 @@ OF_DATABASE = (
 
 def preview_removal(client: HttpClient, name: str, node: str, force: bool, keep_files: bool) -> Any:
     """Ask what the removal of an instance would do. A server that cannot tell refuses, and changes nothing."""
-    flags = {"force": str(force).lower(), "keep-files": str(keep_files).lower()}
+    flags = {"force": to_lower(str(force)), "keep-files": to_lower(str(keep_files))}
     return client.get_json(with_query("/admin/databases/node/remove/preview", name=name, node=node, **flags))
 
 
@@ -357,7 +360,7 @@ def _say_if_shard(name: str, shared: str) -> None:
 
 def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
     with server_at(url) as client:
-        path = with_query(database_path(name, "/admin/replication/pause"), node=node, value=str(pauses).lower())
+        path = with_query(database_path(name, "/admin/replication/pause"), node=node, value=to_lower(str(pauses)))
         paused = client.call("POST", path)["Paused"]
     nodes = "" if "*" in paused else f" to and from node {names_of(paused)}"
     say(

@@ -24,6 +24,7 @@ from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import RequestFailed, ServerNotReachable, with_query
 from pynori.documents.restore_points import RestorePoint, first_undoubted
 from pynori.errors import BackupDoesNotExist, InvalidArgument
+from pynori.letters import to_lower
 from pynori.limits import NEW_DATABASE_COPIES
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import SystemClock
@@ -149,7 +150,7 @@ def _points(backups: str, url: str | None) -> list[RestorePoint]:
 
 def _filter_points(points: list[RestorePoint], database: str | None, before: datetime | None) -> list[RestorePoint]:
     """Return the restore points of `database` that are earlier than `before`. Raises BackupDoesNotExist if none are."""
-    named = [point for point in points if database is None or point.database_name.lower() == database.lower()]
+    named = [point for point in points if database is None or to_lower(point.database_name) == to_lower(database)]
     if not named:
         database_names = ", ".join(sorted({point.database_name for point in points}))
         raise BackupDoesNotExist(f"there are backups of {database_names}, but none of {database}")

@@ -17,6 +17,7 @@ from pynori.importer.options import ImportOptions
 from pynori.importer.reader import guess_form, open_reader
 from pynori.importer.rows import EMPTY, BrokenFile, Row
 from pynori.importer.source import Source
+from pynori.letters import to_lower
 
 __all__ = ["BrokenFile", "Row", "array_elements", "detect_form", "read_rows"]
 
@@ -38,7 +39,7 @@ def read_rows(file: BinaryIO, form: str, keep_text: bool = False) -> Iterator[Ro
 def detect_form(path: Path) -> str:
     """The form of a file of UTF-8 text: csv, json or jsonl."""
     with path.open(encoding="utf-8-sig", errors="replace") as file:
-        return guess_form(file.read(limits.IMPORT_PIECE_SIZE_BYTES), path.suffix.lower())
+        return guess_form(file.read(limits.IMPORT_PIECE_SIZE_BYTES), to_lower(path.suffix))
 
 
 def array_elements(more: Callable[[], bytes]) -> Iterator[tuple[int, str]]:

@@ -17,6 +17,7 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.errors import RouteNotFound
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
 
@@ -163,7 +164,7 @@ def set_rate(url: str, name: str, megabytes: float) -> None:
 def add(url: str, name: str, node: str | None, replace_lost: bool) -> None:
     """Add an empty shard to database NAME. Without --replace-lost it has no buckets."""
     with server_at(url) as client:
-        path = with_query("/admin/databases/shard", name=name, node=node, replaceLost=str(replace_lost).lower())
+        path = with_query("/admin/databases/shard", name=name, node=node, replaceLost=to_lower(str(replace_lost)))
         added = client.call("PUT", path)
     say(f"shard {added['ShardNumber']} of {name} is on {names_of(added['ShardTopology']['Members'])}")
 
@@ -275,7 +276,7 @@ def _row(shard: dict[str, Any]) -> list[columns.Cell]:
     moves = [f"; moving from {name_of(source)} to {name_of(target)}" for source, target in shard["Moves"].items()]
     return [
         "original" if shard["Number"] < 0 else str(shard["Number"]),
-        "unavailable" if shard["Error"] and shard["State"] != "Retired" else shard["State"].lower(),
+        "unavailable" if shard["Error"] and shard["State"] != "Retired" else to_lower(shard["State"]),
         _ranges(shard["Buckets"]),
         shard["DocumentCount"],
         None if shard["SizeInBytes"] is None else columns.size(shard["SizeInBytes"]),

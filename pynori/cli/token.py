@@ -13,6 +13,7 @@ from pynori.cli.rights import describe_permissions, rights_of, with_rights
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
+from pynori.letters import to_lower
 from pynori.runtime.reporting.log import mask_tokens
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.tokens import token_id
@@ -95,7 +96,7 @@ def revoke(url: str, name: str, dry_run: bool) -> None:
     with server_at(url) as client:
         tokens = client.get_json(ROUTE)["Results"]
         by_id = [token for token in tokens if token["TokenId"] in (name, token_id(name))]
-        matches = by_id or [token for token in tokens if token["Name"].lower() == name.lower()]
+        matches = by_id or [token for token in tokens if to_lower(token["Name"]) == to_lower(name)]
         if not matches:
             end(exit_codes.NOT_FOUND, f"no token is named '{mask_tokens(name)}'. See: pynori token list")
         title = f"{matches[0]['Name']} ({matches[0]['TokenId']})"

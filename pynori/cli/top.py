@@ -17,6 +17,7 @@ from pynori.cli.nodes import name_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, show
 from pynori.client.http import HttpClient, ServerNotReachable
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import threads
 
 Json = dict[str, Any]
@@ -95,7 +96,7 @@ def _node_row(node: Json) -> list[Cell]:
         return [name_of(node["Tag"]), "no report", *[None] * (len(_NODE_HEADINGS) - 2)]
     latest = node["Latest"]
     return [
-        name_of(node["Tag"]), node["Role"].lower(), latest["RequestsPerSecond"], latest["ErrorsPerSecond"],
+        name_of(node["Tag"]), to_lower(node["Role"]), latest["RequestsPerSecond"], latest["ErrorsPerSecond"],
         latest["LatencyP50Ms"], latest["LatencyP99Ms"], latest["CpuPercent"], size(latest["MemoryBytes"]),
         size(latest["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, latest["SyncMs"], latest["IndexLagSeconds"],
         latest["ReplicationLagSeconds"],

@@ -59,6 +59,7 @@ from pynori.errors import (
     RouteNotFound,
     UnknownCommand,
 )
+from pynori.letters import to_lower
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
 
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
@@ -551,7 +552,7 @@ def _inner_replies(multi_get: Reply) -> list[Reply]:
     replies = []
     for text in read_answer(multi_get.body).results:
         inner = msgspec.json.decode(text, type=_Inner)
-        fields = {name.lower(): value for name, value in inner.headers.items()}
+        fields = {to_lower(name): value for name, value in inner.headers.items()}
         replies.append(Reply(inner.status_code, fields, bytes(inner.result)))
     return replies
 

@@ -36,6 +36,7 @@ from pynori.errors import (
     Unauthenticated,
     WrongKey,
 )
+from pynori.letters import to_lower
 from pynori.runtime.net.address import SERVER, Address, parse_database_address
 from pynori.runtime.net.sockets import ClientTls
 
@@ -76,7 +77,7 @@ def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
         raise InvalidArgument(str(error)) from None
     if len({address.is_secure for address, _ in parsed}) > 1:
         raise InvalidArgument("the addresses must all use http or all use https, got both")
-    names = {name.lower(): name for _, name in parsed if name}
+    names = {to_lower(name): name for _, name in parsed if name}
     if not names:
         raise InvalidArgument(
             f"the address must include a database name, as in {parsed[0][0] if parsed else SERVER}/Shop"
@@ -287,5 +288,5 @@ def _cache_file(given: list[Address], name: str, options: Options) -> Path | Non
         folder = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "pynori")
         if not folder.is_absolute():  # the user has no home
             return None
-    key = " ".join([name.lower(), *sorted(map(str, given))])
+    key = " ".join([to_lower(name), *sorted(map(str, given))])
     return Path(folder).absolute() / f"{hashlib.sha256(key.encode()).hexdigest()[:32]}.topology"

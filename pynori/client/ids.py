@@ -18,6 +18,7 @@ from pynori.client.bulk_insert import IdRanges
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import green
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.threadsafe.locking import Locked
@@ -104,8 +105,8 @@ class ServerIds(Locked):
         path = database_path(self._database, "/docs", {"metadataOnly": "true"})
         reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids})))
         documents = reply.json()["Results"] if reply.status == 200 else []
-        taken = {document["@metadata"]["@id"].lower() for document in documents if document}
-        return {id for id in ids if id.lower() not in taken}
+        taken = {to_lower(document["@metadata"]["@id"]) for document in documents if document}
+        return {id for id in ids if to_lower(id) not in taken}
 
     def forget(self, id: str) -> None:
         """Drop the range of an id that has turned out to be in use. The server's next range skips existing

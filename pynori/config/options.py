@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori import limits
+from pynori.letters import to_lower
 from pynori.runtime.net.address import SECURE, SERVER, Address, require_plain, with_scheme
 
 
@@ -125,7 +126,7 @@ class Kind:
 
 
 def _switch(text: str) -> bool:
-    lowered = text.lower()
+    lowered = to_lower(text)
     if lowered in ("true", "1", "yes", "on"):
         return True
     if lowered in ("false", "0", "no", "off"):
@@ -156,12 +157,12 @@ def _limit(low: int) -> Kind:
 
 
 def _one_of(*choices: str) -> Kind:
-    by_word = {choice.lower(): choice for choice in choices}
+    by_word = {to_lower(choice): choice for choice in choices}
 
     def parse(text: str) -> str:
-        if text.lower() not in by_word:
+        if to_lower(text) not in by_word:
             raise ValueError(text)
-        return by_word[text.lower()]
+        return by_word[to_lower(text)]
 
     return Kind("one of " + ", ".join(choices), parse)
 
@@ -294,7 +295,7 @@ class Option:
         unit = f" {self.unit}" if self.unit else ""
         default = "none"
         if self.default is not None:
-            default = (str(self.default).lower() if self.kind is SWITCH else str(self.default)) + unit
+            default = (to_lower(str(self.default)) if self.kind is SWITCH else str(self.default)) + unit
         return f"Allowed: {self.kind.allowed}{unit}. Default: {default}."
 
 

@@ -28,6 +28,7 @@ import msgspec
 
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
@@ -69,7 +70,7 @@ _SECURITY = ("security.certificate", "security.auth", "security.wellknown", "sec
 
 def _canonical(name: str) -> str:
     """The form in which names are compared: lower case, underscores for dots and dashes."""
-    return name.lower().replace("-", "_").replace(".", "_")
+    return to_lower(name).replace("-", "_").replace(".", "_")
 
 
 def variable_of(name: str) -> str:
@@ -164,7 +165,7 @@ def _option_of(given: _Given, notes: list[str]) -> Option | None:
     option = _BY_SPELLING.get(key)
     if option is not None:
         return option
-    lowered = given.key.lower()
+    lowered = to_lower(given.key)
     if key.startswith(tuple(_canonical(name) for name in _SECURITY)):
         raise BadSetting(
             f"{given.key} (from {given.source}) is not among this version's settings for TLS and keys"
@@ -326,7 +327,7 @@ def read_settings_file(path: Path) -> dict[str, Any]:
     """The object of settings in a file. Raises: BadSetting, with the line of what is wrong."""
     try:
         text = _decode(path.read_bytes())
-        suffix = path.suffix.lower()
+        suffix = to_lower(path.suffix)
         tree = (
             tomllib.loads(text)
             if suffix == ".toml"

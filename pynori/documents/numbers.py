@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
-from pynori.text.letter_case import count_capitals, to_lower
+from pynori.letters import count_capitals, to_lower
 
 ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the highest number handed out.
 POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.

@@ -26,6 +26,7 @@ from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, LimitExceeded, ShardUnavailable, with_our_errors
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
 from pynori.runtime.time.timestamps import parse_timestamp
@@ -218,6 +219,6 @@ class Sweeper:
 
 def archived_rule_in(settings: Mapping[str, str | None], name: str) -> str | None:
     """Return the `ArchivedDataProcessingBehavior` that the setting of a lower-case name asks for, if it names one."""
-    values = {str(value).strip().lower() for key, value in settings.items() if key.lower() == name}
+    values = {to_lower(str(value).strip()) for key, value in settings.items() if to_lower(key) == name}
     rules = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")
-    return next((rule for rule in rules if rule.lower() in values), None)
+    return next((rule for rule in rules if to_lower(rule) in values), None)

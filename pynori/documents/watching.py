@@ -32,6 +32,7 @@ from pynori.documents.horizons import read_horizon
 from pynori.documents.stream.readers import Departure, heads, with_departures
 from pynori.documents.wire import ChangedDocument, ChangePage, Counts, Kind, counts_of, covers, merged
 from pynori.errors import InvalidArgument, PositionTooOld, with_our_errors
+from pynori.letters import to_lower
 
 KINDS: dict[str, Kind] = {"DOCUMENT": "put", "TOMBSTONE": "delete", "CONFLICT": "conflict"}
 SKIPS = "skips"
@@ -171,7 +172,7 @@ def _row_field(row: StreamItem | None) -> str:
 
 def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
     """Return whether a watch of `collection` shows an item. A watch of all collections leaves out HiLo documents."""
-    return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
+    return item.collection != "@hilo" if collection is None else to_lower(item.collection) == to_lower(collection)
 
 
 def _parse_position(position: str, own_id: str) -> _Position:

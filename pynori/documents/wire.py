@@ -12,6 +12,8 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from pynori.letters import to_lower
+
 QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
 STRONG_ISSUER = "strong-db-"  # In a ticket, this begins what a strong database has in place of the id of an instance.
@@ -61,7 +63,7 @@ def is_strong_ticket(ticket: str) -> bool:
 
 def unique_mark(index_name: str) -> str:
     """Return the short hash by which a client names a unique index."""
-    return f"{zlib.crc32(index_name.lower().encode()):08x}"
+    return f"{zlib.crc32(to_lower(index_name).encode()):08x}"
 
 
 class SeriesArrays(NamedTuple):

@@ -27,8 +27,8 @@ from pynori.importer.other_kinds import refuse_binary, refuse_dump
 from pynori.importer.rows import BrokenFile
 from pynori.importer.source import peeked, unpacked
 from pynori.importer.tables.records import Dialect, Record, read_records
+from pynori.letters import to_upper
 from pynori.runtime.files.encodings import evident_encoding
-from pynori.text.letter_case import to_upper
 
 _LITERAL = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?|true|false|null")
 

@@ -8,6 +8,8 @@ never removes one.
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.letters import to_lower
+
 Configuration = Mapping[str, Any]
 
 # The members of each part that hold something for each collection.
@@ -38,8 +40,8 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
         merged[fallback] = stored[fallback]
     for member in _BY_COLLECTION.get(field, ()):
         rules = imported.get(member) or {}
-        named = {name.lower() for name in rules}
-        if kept := {name: rule for name, rule in _table(stored, member).items() if name.lower() not in named}:
+        named = {to_lower(name) for name in rules}
+        if kept := {name: rule for name, rule in _table(stored, member).items() if to_lower(name) not in named}:
             merged[member] = {**kept, **rules}
     return merged
 
@@ -69,7 +71,7 @@ def _disable_one_by_one(schemas: Configuration) -> Configuration:
 def _merge_compression(stored: Configuration, imported: Configuration) -> Configuration:
     """Return a setting that compresses the collections of both. Versions up to 0.3.0 stored it unchecked."""
     stored_names = stored["Collections"] if isinstance(stored.get("Collections"), list) else []
-    names = {name.lower(): name for name in (*stored_names, *imported["Collections"]) if isinstance(name, str)}
+    names = {to_lower(name): name for name in (*stored_names, *imported["Collections"]) if isinstance(name, str)}
     has_all = imported["CompressAllCollections"] or stored.get("CompressAllCollections") is True
     return {**imported, "Collections": list(names.values()), "CompressAllCollections": has_all}
 

@@ -10,6 +10,7 @@ from pynori_core.documents import key_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.security.keys import Key
 
 DEFAULT_TYPES = frozenset({
@@ -18,7 +19,7 @@ DEFAULT_TYPES = frozenset({
     "ReplicationHubCertificates",
 })  # fmt: skip
 TYPES = DEFAULT_TYPES | {"Tombstones", "CompareExchangeTombstones"}
-_TYPE_NAMES = {name.lower(): name for name in TYPES} | {
+_TYPE_NAMES = {to_lower(name): name for name in TYPES} | {
     "counters": "CounterGroups", "revisions": "RevisionDocuments", "legacyattachments": "Attachments",
     "legacydocumentdeletions": "Tombstones", "legacyattachmentdeletions": "Tombstones",
 }  # fmt: skip
@@ -77,7 +78,7 @@ class DumpOptions:
             given = msgspec.convert({name[:1].upper() + name[1:]: each for name, each in named.items()}, _Given)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvalidArgument(f"the options cannot be read: {error}") from None
-        compression = (given.compression_algorithm or "zstd").lower()
+        compression = to_lower(given.compression_algorithm or "zstd")
         if compression not in ("zstd", "gzip"):
             raise InvalidArgument("'CompressionAlgorithm' must be Zstd or Gzip")
         if given.max_read_ops_per_second is not None and given.max_read_ops_per_second < 1:
@@ -88,7 +89,7 @@ class DumpOptions:
         parts = given.operate_on_database_record_type if parts is None else parts
         return cls(
             types=DEFAULT_TYPES if given.operate_on_types is None else types_of(given.operate_on_types),
-            record_parts=None if parts is None else frozenset(map(str.lower, _words(parts))),
+            record_parts=None if parts is None else frozenset(map(to_lower, _words(parts))),
             collections=frozenset(map(key_of, given.collections or ())),
             include_expired=given.include_expired is not False,
             include_artificial=bool(given.include_artificial),
@@ -107,7 +108,7 @@ class DumpOptions:
         return len(name.encode()) <= limits.ID_SIZE_BYTES_MAX and key_of(name) in self.collections
 
     def has_record_part(self, name: str) -> bool:
-        return self.record_parts is None or name.lower() in self.record_parts
+        return self.record_parts is None or to_lower(name) in self.record_parts
 
     @property
     def looks_at_documents(self) -> bool:

@@ -32,6 +32,7 @@ from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
 from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.errors import DatabaseInUse, InvalidArgument, OperationFailed
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import owner_of, resolve
 from pynori.runtime.time.clock import SystemClock
@@ -120,7 +121,7 @@ class _StoppedSource(_FolderSource):
         self.index_directory = server_indexes_of(directory)
         self._state = state
         self._tables = state.load(SMALL_TABLES).tables
-        self._record = self._tables["records"].get(self.name.lower())
+        self._record = self._tables["records"].get(to_lower(self.name))
         is_retired = self._record is not None and state_of(self._record) is State.RETIRED
         if SEPARATOR in self.name or is_retired:
             raise OperationFailed(f"{self.name} is only a part of a sharded database. Back that up through its server.")
@@ -135,7 +136,9 @@ class _StoppedSource(_FolderSource):
             transactions = (read_transaction(stored) for _, stored in state.scan(TRANSACTIONS, f"{group}/"))
             if RESTORING_ON in self._record or any(transaction.index > applied_index for transaction in transactions):
                 raise OperationFailed(f"the server has unfinished work on {self.name}. Start it first.")
-            identities = {name.decode(): int(last) for name, last in state.scan("identities", f"{self.name.lower()}/")}
+            identities = {
+                name.decode(): int(last) for name, last in state.scan("identities", f"{to_lower(self.name)}/")
+            }
             record = with_subscriptions(backed_up(complete(self._record)), state.scan(TABLE, key_of(self.name, "")))
             yield Moment(
                 snapshot, SystemClock().now(), record, identities,

@@ -18,7 +18,7 @@ from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, are_free, free_from
 from pynori.embed.store import NODE_TAG
 from pynori.errors import with_our_errors
-from pynori.text.letter_case import to_lower
+from pynori.letters import to_lower
 
 
 class NewIds:

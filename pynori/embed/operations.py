@@ -35,6 +35,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.embed.store import MEMORY, PROBE
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
+from pynori.letters import to_lower
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
@@ -202,7 +203,7 @@ class HeldOperations:
     def _reset_embedding_indexes(self) -> None:
         """Rebuild each index whose definition has a word that suggests that it embeds text."""
         for definition in self._held.loaded_queries().definitions():
-            if any(word in str(definition).lower() for word in ("embedding.text", "createvector", "'text'")):
+            if any(word in to_lower(str(definition)) for word in ("embedding.text", "createvector", "'text'")):
                 self.reset_index(definition["Name"])
 
     # ---- counters

@@ -22,6 +22,7 @@ from pynori.js.engine import Program
 from pynori.js_syntax.code import Code
 from pynori.js_syntax.facts import ScriptFacts, facts_of
 from pynori.js_syntax.tokens import NAME, PROPERTY
+from pynori.letters import to_lower
 from pynori.parts.fields import OBJECTS, SWITCH, TEXT, TEXTS, typed
 
 Definition = Mapping[str, Any]
@@ -86,9 +87,9 @@ class Transform:
         if not code.is_certain:
             return True
         for name, arguments in _loads(code):
-            if name is not None and name.lower() == table.lower():
+            if name is not None and to_lower(name) == to_lower(table):
                 fields = _fields_of_argument(code, arguments[0]) if len(arguments) == 1 else None
-                if fields is None or field.lower() in fields:
+                if fields is None or to_lower(field) in fields:
                     return True
         return False
 
@@ -157,7 +158,7 @@ def _fields_of_variable(code: Code, variable: str) -> set[str] | None:
         if code[position].value != variable or not code.is_variable(position) or position in loaded_positions:
             continue
         if (member := code.member_after(position)) is not None:
-            fields.add(member[0].lower())
+            fields.add(to_lower(member[0]))
             continue
         if not code.has(position + 1, "=", "{"):
             return None
@@ -178,7 +179,7 @@ def _fields_of_literal(code: Code, opening: int) -> set[str] | None:
         if code.has(position, "...") or code.has(position, "]", ":"):
             return None
         if code[position].kind != PROPERTY and code[position + 1].text in (":", ",", "}"):
-            fields.add(code[position].value.lower())
+            fields.add(to_lower(code[position].value))
     return fields
 
 
@@ -193,7 +194,7 @@ def checked_task(given: dict[str, Any], needs_scripts: bool) -> dict[str, Any]:
         raise InvalidArgument("an ETL task must have at least one script in 'Transforms'")
     if len(transforms) > limits.ETL_SCRIPTS_MAX:
         raise LimitExceeded(f"an ETL task can have at most {limits.ETL_SCRIPTS_MAX} scripts (ETL_SCRIPTS_MAX)")
-    if len({each["Name"].lower() for each in transforms}) < len(transforms):
+    if len({to_lower(each["Name"]) for each in transforms}) < len(transforms):
         raise InvalidArgument("the scripts of an ETL task must have different names")
     return task | {
         "Transforms": transforms,

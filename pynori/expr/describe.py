@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pynori.expr import tree
 from pynori.expr.tree import Expression, Node
+from pynori.letters import to_lower
 
 
 def describe(node: Node) -> str:
@@ -79,6 +80,6 @@ def _call_text(node: Expression) -> str:
     elif isinstance(node, tree.Mark):
         name = node.kind
     else:
-        name = type(node).__name__.lower()
+        name = to_lower(type(node).__name__)
     parts = [expression_text(child) for child in tree.children(node) if not isinstance(child, tree.STAGES)]
     return f"{name}({', '.join(parts)})"

@@ -20,6 +20,7 @@ from functools import cache
 from itertools import groupby
 from typing import Final, NoReturn, TypeAlias
 
+from pynori.letters import to_lower
 from pynori.limits import LINQ_DEPTH_MAX, REGEX_WORDS_MAX
 
 END: Final = "\0regex"  # by which a program tells the code from other strings
@@ -328,7 +329,7 @@ def _category_runs() -> list[tuple[str, tuple[int, int]]]:
 @cache
 def _other_cases() -> list[tuple[int, int]]:
     """Return the sorted pairs (code of a letter, code of its other case), in both directions."""
-    pairs = ((character, character.lower()) for character in map(chr, range(0x10000)) if character.isupper())
+    pairs = ((character, to_lower(character)) for character in map(chr, range(0x10000)) if character.isupper())
     codes = [(ord(upper), ord(lower)) for upper, lower in pairs if len(lower) == 1]
     return sorted([*codes, *((lower, upper) for upper, lower in codes)])
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from pynori.letters import to_lower
 from pynori.runtime.time.timestamps import expand_format, parse_formatted
 
 FORMS = ("json", "jsonl", "csv", "xlsx")
@@ -56,9 +57,9 @@ class Option:
 
 def _one_of(choices: Mapping[str, Any]) -> Callable[[str], Any]:
     def parse(text: str) -> Any:
-        if text.lower() not in choices:
+        if to_lower(text) not in choices:
             raise ValueError("expected one of " + ", ".join(f"'{choice}'" for choice in choices if choice))
-        return choices[text.lower()]
+        return choices[to_lower(text)]
 
     return parse
 
@@ -94,7 +95,7 @@ def _typed_column(text: str) -> tuple[str, str]:
     name, _, kind = text.rpartition("=")
     if not name or kind.lower() not in TYPES:
         raise ValueError("expected COLUMN=TYPE with one of the types " + ", ".join(TYPES))
-    return name, kind.lower()
+    return name, to_lower(kind)
 
 
 def _date_format(text: str) -> str:

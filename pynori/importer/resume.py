@@ -22,6 +22,7 @@ from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile
 from pynori.importer.target import DatabaseFacts, Target
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 
@@ -75,7 +76,7 @@ class Resume:
         """Lock and open the ledger, and adopt an earlier run's state if it is valid. Raises: BrokenFile, OSError."""
         self._place = place
         self.cover = place.cover
-        self._collection = (options.collection or "").lower()
+        self._collection = to_lower(options.collection or "")
         self._state_path = place.path(".import-state.json")
         self.note = ""  # for the user, about an earlier run
         self.state = State(

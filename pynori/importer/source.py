@@ -19,6 +19,7 @@ from typing import IO, Any
 from pynori import limits
 from pynori.errors import PynoriError
 from pynori.importer.rows import BrokenFile
+from pynori.letters import to_lower
 from pynori.runtime.files.zstd import zstd
 from pynori.security.sealed_temporary import temporary_file
 
@@ -53,7 +54,7 @@ class Source:
     """A file or a pipe. Only the stream that was opened last may be read. The caller closes the file."""
 
     def __init__(self, file: IO[bytes], name: str = "", *, encrypted: bool = False) -> None:
-        self.suffix = PurePath(re.sub(r"\.(gz|zstd?|bz2|xz)$", "", name.lower())).suffix
+        self.suffix = PurePath(re.sub(r"\.(gz|zstd?|bz2|xz)$", "", to_lower(name))).suffix
         is_whole = file.seekable() and file.tell() == 0
         self._pipe = None if is_whole else file
         self._kept = file if is_whole else temporary_file(limits.IMPORT_SEGMENT_SIZE_BYTES, encrypted=encrypted)

@@ -15,6 +15,7 @@ from pynori.documents.contents import Content, read_content
 from pynori.documents.script_extensions import answer
 from pynori.documents.series.reads import metadata_of
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 from pynori.limits import INDEX_ATTACHMENT_SIZE_BYTES_MAX
 
 # Python's names of the encodings of .NET.
@@ -39,7 +40,7 @@ def readable_size_bytes(snapshot: DocumentSnapshot, id: str) -> int:
 
 
 def _text(snapshot: DocumentSnapshot, hash: str, size_bytes: int, encoding: str) -> str:
-    codec = ENCODINGS.get(encoding.lower().replace("-", ""))
+    codec = ENCODINGS.get(to_lower(encoding).replace("-", ""))
     if codec is None:
         raise InvalidArgument(f"the encoding must be one of {', '.join(ENCODINGS)}, got '{encoding[:40]}'")
     return _content(snapshot, hash, size_bytes).decode(codec, "replace").removeprefix("\ufeff")

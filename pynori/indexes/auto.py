@@ -21,6 +21,7 @@ from typing import Any
 
 from pynori.indexes.definition import AUTO_PREFIX
 from pynori.indexes.fields import DOCUMENT_ID_FIELD, VectorFieldOptions
+from pynori.letters import to_lower
 from pynori.limits import INDEX_GROUP_SUMS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.values import EMBEDDINGS, TEXT
@@ -221,7 +222,7 @@ class AutoIndexDefinition:
         """
         name = self.name
         number = 1
-        while (other := taken.get(name.lower())) is not None:
+        while (other := taken.get(to_lower(name))) is not None:
             if isinstance(other, AutoIndexDefinition) and self.same_content(other):
                 break
             number += 1

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from pynori.indexes.definition import ARCHIVED, IndexDefinition
+from pynori.letters import to_lower
 
 _HEAD: Final = """using System.Collections.Generic;
 using Raven.Client.Documents.Indexes;
@@ -88,4 +89,4 @@ def _property(name: str, value: Any) -> str:
         return f"{name} = {_object(_CLASSES[name], value)}"
     if name in _ENUMERATIONS:
         return f"{name} = {_ENUMERATIONS[name]}.{value}"
-    return f"{name} = {_verbatim_string(value) if isinstance(value, str) else str(value).lower()}"
+    return f"{name} = {_verbatim_string(value) if isinstance(value, str) else to_lower(str(value))}"

@@ -29,6 +29,7 @@ from pynori.indexes.settings import (
     SEARCH_ANALYZER,
     check_configuration,
 )
+from pynori.letters import to_lower
 from pynori.text.analyzers import is_called
 
 LOCK_MODES = ("Unlock", "LockedIgnore", "LockedError")
@@ -171,7 +172,7 @@ class IndexDefinition:
     def options_of(self, name: str) -> FieldOptions:
         """The options that hold for a field of the index, whatever the case of its name."""
         field_options = next(
-            (candidate for key, candidate in self.fields.items() if key.lower() == name.lower()), FieldOptions()
+            (candidate for key, candidate in self.fields.items() if to_lower(key) == to_lower(name)), FieldOptions()
         )
         general = self.fields.get(ALL_FIELDS)
         options = field_options if general is None else field_options.over(general)
@@ -242,7 +243,7 @@ class IndexDefinition:
         return has_places or self._setting(EMPTY_ENTRIES).lower() == "true"
 
     def _setting(self, name: str) -> str:
-        values = (value for key, value in self.configuration.items() if key.lower() == name)
+        values = (value for key, value in self.configuration.items() if to_lower(key) == name)
         return next(values, "").strip()
 
     def _default_analyzer(self, options: FieldOptions) -> str | None:
@@ -302,7 +303,7 @@ def _content(definition: IndexDefinition) -> tuple[Any, ...]:
     return (
         frozenset(_lines(text) for text in definition.maps),
         None if definition.reduce is None else _lines(definition.reduce),
-        {name.lower(): options for name, options in definition.fields.items() if options != FieldOptions()},
+        {to_lower(name): options for name, options in definition.fields.items() if options != FieldOptions()},
         dict(definition.configuration),
         dict(definition.additional_sources),
         [dict(assembly) for assembly in definition.additional_assemblies],

@@ -11,6 +11,7 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from pynori.errors import CompilationError
+from pynori.letters import to_lower
 from pynori.limits import VECTOR_DIMENSIONS_MAX
 from pynori.vectors.values import BITS, SINGLE, TEXT
 
@@ -42,7 +43,7 @@ class SpatialFieldOptions:
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any]) -> SpatialFieldOptions:
-        values = {key.lower(): value for key, value in given.items() if value is not None}
+        values = {to_lower(key): value for key, value in given.items() if value is not None}
         cartesian = choice(values.get("type"), SPATIAL_TYPES, "Geography", "the spatial type") == "Cartesian"
         strategy = choice(values.get("strategy"), SPATIAL_STRATEGIES, "GeohashPrefixTree", "the spatial strategy")
         default_level = 23 if strategy == "QuadPrefixTree" else 9
@@ -86,7 +87,7 @@ class VectorFieldOptions:
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any]) -> VectorFieldOptions:
-        values = {key.lower(): value for key, value in given.items()}
+        values = {to_lower(key): value for key, value in given.items()}
         dimensions = values.get("dimensions")
         if dimensions is not None and not (type(dimensions) is int and 1 <= dimensions <= VECTOR_DIMENSIONS_MAX):
             raise ValueError(f"Dimensions must be an integer from 1 to VECTOR_DIMENSIONS_MAX ({VECTOR_DIMENSIONS_MAX})")
@@ -128,7 +129,7 @@ class FieldOptions:
             return cls()
         if not isinstance(given, Mapping):
             raise CompilationError(f"the options of field '{name}' must be an object", "Fields", name)
-        values = {str(key).lower(): value for key, value in given.items()}
+        values = {to_lower(str(key)): value for key, value in given.items()}
         spatial = values.get("spatial")
         vector = values.get("vector")
         analyzer = values.get("analyzer")
@@ -197,7 +198,7 @@ def _optional_choice(value: object, allowed: tuple[str, ...], what: str) -> str 
     if value is None:
         return None
     for word in allowed:
-        if isinstance(value, str) and value.lower() == word.lower():
+        if isinstance(value, str) and to_lower(value) == to_lower(word):
             return word
     raise ValueError(f"{what} must be one of {', '.join(allowed)}, got {str(value)[:40]!r}")
 

@@ -22,6 +22,7 @@ import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.index import IndexStore
 
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path, require_own_files
 from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
@@ -177,7 +178,7 @@ def remove_indexes(directory: Path | None) -> None:
 def folder_name(name: str, content: dict[str, Any]) -> str:
     """Return a folder name for an index and its content that is valid on any file system."""
     # Index names are case-insensitive. Hash the full name, since two may differ only in characters replaced below.
-    data = name.lower().encode() + b"\0" + msgspec.json.encode(content, order="sorted")
+    data = to_lower(name).encode() + b"\0" + msgspec.json.encode(content, order="sorted")
     shown = re.sub(r"[^A-Za-z0-9_-]+", "_", name)[:NAME_SHOWN_MAX].strip("_")
     return f"{shown or 'index'}-{blake2b(data, digest_size=8).hexdigest()}"
 

@@ -44,6 +44,7 @@ from pynori.indexes.output_rules import check_no_circle, check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock, wire_time
@@ -96,7 +97,7 @@ class Indexes:
 
     def get(self, name: str) -> Index | None:
         """The index of this name, in any case. `ReplacementOf/x` is the one that is being built for x."""
-        lowered = name.lower()
+        lowered = to_lower(name)
         if lowered.startswith(REPLACEMENT_PREFIX.lower()):
             return self._replacements.get(lowered[len(REPLACEMENT_PREFIX) :])
         return self._indexes.get(lowered)
@@ -118,7 +119,7 @@ class Indexes:
         """All indexes in the order of their names, with those that are being built beside others."""
         if not self._replacements:
             return [index for _, index in sorted(self._indexes.items())]
-        return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda index: index.name.lower())
+        return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda index: to_lower(index.name))
 
     def automatic(self) -> list[Index]:
         """Return the automatic indexes. Any thread may call this: the keys are strings, so the copy is atomic."""
@@ -238,7 +239,7 @@ class Indexes:
         await self.reconcile()
         try:  # Check again, since another node may have accepted the other half of a cycle meanwhile.
             for definition, feeder in writers:
-                if (earlier := before.get(definition.name.lower())) is None or not _same_content(earlier, definition):
+                if (earlier := before.get(to_lower(definition.name))) is None or not _same_content(earlier, definition):
                     others = [writer for writer in writers if writer[0] is not definition]
                     check_no_circle(definition, feeder, self._beside(definition), others)
         except IndexInvalid:
@@ -248,8 +249,8 @@ class Indexes:
 
     def _beside(self, definition: IndexDefinition) -> dict[str, Index]:
         """Return the indexes that a definition will coexist with, by lower-case name. Others' replacements count."""
-        others = (index for key, index in self._replacements.items() if key != definition.name.lower())
-        return self._indexes | {index.name.lower(): index for index in others}
+        others = (index for key, index in self._replacements.items() if key != to_lower(definition.name))
+        return self._indexes | {to_lower(index.name): index for index in others}
 
     async def _undo_deployment(
         self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str
@@ -258,7 +259,7 @@ class Indexes:
 
         New indexes are deleted before old definitions are restored, so that no step closes another cycle.
         """
-        earlier = {definition.name: before.get(definition.name.lower()) for definition in definitions}
+        earlier = {definition.name: before.get(to_lower(definition.name)) for definition in definitions}
         for name in earlier:
             with contextlib.suppress(IndexDoesNotExist):  # another node may take back the same request
                 await self._record.set([name], "LockMode", "Unlock")
@@ -272,7 +273,7 @@ class Indexes:
 
     def _is_stored(self, definition: IndexDefinition) -> bool:
         """Return whether an equal definition is already deployed. Applications redeploy theirs at each start."""
-        same_name = (item.get(definition.name.lower()) for item in (self._indexes, self._replacements))
+        same_name = (item.get(to_lower(definition.name)) for item in (self._indexes, self._replacements))
         return any(item is not None and _same_content(item.definition, definition) for item in same_name)
 
     def _check_size(self, definitions: list[IndexDefinition]) -> None:
@@ -280,7 +281,7 @@ class Indexes:
         if self._database.admission.size_refused:
             recorded = self._record.wanted()
             for definition in definitions:
-                if (before := recorded.get(definition.name.lower())) is None or not _same_content(before, definition):
+                if (before := recorded.get(to_lower(definition.name))) is None or not _same_content(before, definition):
                     self._database.admission.check_size()
 
     def _check_room(self, names: list[str]) -> None:
@@ -300,7 +301,7 @@ class Indexes:
     def has_changed(self, given: Mapping[str, Any]) -> bool:
         """Whether it would change anything to put this definition."""
         definition = self._record.read(given)
-        stored = self._record.wanted().get(definition.name.lower())
+        stored = self._record.wanted().get(to_lower(definition.name))
         return not isinstance(stored, IndexDefinition) or definition.differs_from(stored)
 
     async def delete(self, name: str) -> bool:
@@ -317,7 +318,7 @@ class Indexes:
 
     async def _cancel(self, replacement: Index) -> bool:
         """Delete a replacement that is being built, and return whether it is gone."""
-        key = replacement.definition.name.lower()
+        key = to_lower(replacement.definition.name)
         serving = self._indexes[key]
         old, new = serving.definition, replacement.definition
         if isinstance(old, IndexDefinition) and isinstance(new, IndexDefinition) and not old.same_content(new):
@@ -388,7 +389,7 @@ class Indexes:
     async def replace_now(self, name: str) -> None:
         """Put the replacement of an index in its place, however far it has come. Raises IndexDoesNotExist."""
         async with self._turn:
-            key = self.find(name).definition.name.lower()
+            key = to_lower(self.find(name).definition.name)
             if key not in self._replacements:
                 raise IndexDoesNotExist(f"Could not find side-by-side index for '{name}'.")  # in RavenDB's words
             replacement = self._replacements.pop(key)
@@ -402,7 +403,7 @@ class Indexes:
             index = self.find(name)
             if index.is_replacement:
                 return
-            key = index.definition.name.lower()
+            key = to_lower(index.definition.name)
             fresh = await self._opener.make(self._record.wanted().get(key, index.definition))
             await self._give_way(key)
             if side_by_side and index.store is not None and index.state != "Error":
@@ -503,7 +504,7 @@ class Indexes:
         wanted = self._record.wanted()
         for key, definition in wanted.items():
             if key not in self._indexes:
-                await self._begin(key, definition, [item for item in environments if item.owner.name.lower() == key])
+                await self._begin(key, definition, [item for item in environments if to_lower(item.owner.name) == key])
             elif _can_continue_as(self._indexes[key], definition) and not self._is_rebuilt(key, definition):
                 await self._drop_replacement(key)
                 self._update(self._indexes[key], definition)
@@ -626,7 +627,9 @@ class Indexes:
 
     def _covering_successor(self, index: Index, wanted: Collection[str]) -> Index | None:
         """Return an up-to-date index that covers a deleted automatic one, so that its readers can continue there."""
-        others = (other for other in self.automatic() if other is not index and other.definition.name.lower() in wanted)
+        others = (
+            other for other in self.automatic() if other is not index and to_lower(other.definition.name) in wanted
+        )
         return next((other for other in others if _covers(other, index) and not other.is_stale()), None)
 
     def _exchange(self, key: str, fresh: Index | None, successor: Index | None = None) -> None:
@@ -695,7 +698,7 @@ class Indexes:
         """Act on an index's new state: rebuild it if damaged, swap it in, report its rollout, or supersede others."""
         self._hold_tombstones(index)
         self._committed()  # The batch may have written output documents, which other indexes read.
-        key = index.definition.name.lower()
+        key = to_lower(index.definition.name)
         if index.is_auto and index.is_damaged and self._rebuilds[key] < limits.INDEX_REBUILDS_MAX:
             self._rebuilds[key] += 1
             self._tasks.start(f"rebuilding index {index.name}", self._rebuild(index, self._rebuilds[key]))
@@ -763,7 +766,7 @@ class Indexes:
     async def _retire_covered(self, index: Index, covered: list[Index]) -> None:
         async with self._turn:
             for narrower in covered:
-                key = narrower.definition.name.lower()
+                key = to_lower(narrower.definition.name)
                 if self._indexes.get(key) is narrower and key not in self._record.wanted():
                     del self._indexes[key]
                     narrower.retire(index)
@@ -811,7 +814,7 @@ class Indexes:
         """
         while True:
             is_done = await self._opener.takes_writes(path) and await self._renew(index, path)
-            if (replacement := self._replacements.get(index.definition.name.lower())) is not None:
+            if (replacement := self._replacements.get(to_lower(index.definition.name))) is not None:
                 self._moved(replacement)  # it could not take over during the attempt
             if is_done:
                 return
@@ -825,7 +828,7 @@ class Indexes:
     async def _renew(self, index: Index, path: Path) -> bool:
         """Make one attempt to reopen the files of an index. Return False if it has to be tried again."""
         async with self._turn:
-            key = index.definition.name.lower()
+            key = to_lower(index.definition.name)
             tables = [table for table in (self._indexes, self._replacements) if table.get(key) is index]
             if self._closed or not tables:
                 return True
@@ -854,7 +857,7 @@ class Indexes:
     async def _rebuild(self, index: Index, attempt: int) -> None:
         """Rebuild an automatic index whose files are damaged. No user has defined it, so no user would reset it."""
         async with self._turn:
-            key = index.definition.name.lower()
+            key = to_lower(index.definition.name)
             if self._closed or self._indexes.get(key) is not index:
                 return
             why = f"its files were damaged and it is rebuilt ({attempt} of at most {limits.INDEX_REBUILDS_MAX} times)"
@@ -913,7 +916,7 @@ def _definition_of(owner: Owner) -> Definition:
     """The definition that an environment was made for."""
     table = {owner.name: owner.definition}
     static, automatic = ({}, table) if owner.definition["Type"].startswith("Auto") else (table, {})
-    return definitions_of(static, automatic, owner.definition.get("Analyzers", {}))[owner.name.lower()]
+    return definitions_of(static, automatic, owner.definition.get("Analyzers", {}))[to_lower(owner.name)]
 
 
 def _holder(index: Index) -> str:

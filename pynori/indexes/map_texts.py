@@ -19,6 +19,7 @@ from typing import Final
 from pynori.errors import CompilationError
 from pynori.js_syntax.facts import facts_of
 from pynori.js_syntax.tokens import tokenize
+from pynori.letters import to_lower
 
 _SCRIPT_SOURCES: Final = {"timeSeries": "TimeSeries", "counters": "Counters"}
 _LINQ_SOURCES: Final = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counters"}
@@ -51,8 +52,8 @@ def words_of(texts: tuple[str, ...], are_scripts: bool) -> frozenset[str]:
     Comments do not count, except in C# that cannot be tokenized.
     """
     if are_scripts:
-        return frozenset(word.lower() for word in facts_of(*texts).words)
-    return frozenset(name.lower() for text in texts for name in _linq_names(text))
+        return frozenset(to_lower(word) for word in facts_of(*texts).words)
+    return frozenset(to_lower(name) for text in texts for name in _linq_names(text))
 
 
 def _source_of_script(text: str) -> str | None:
@@ -69,7 +70,7 @@ def _source_of_linq(text: str) -> str | None:
     """Return the source of a text that begins as `docs` or `from x in docs` does, or None for any other."""
     from pynori.linq.tokens import first_tokens
 
-    match [token.text.lower() for token in first_tokens(text, 4)]:
+    match [to_lower(token.text) for token in first_tokens(text, 4)]:
         case ["from", _, "in", source] | [source, *_]:
             return _LINQ_SOURCES.get(source)
     return None

@@ -26,6 +26,7 @@ from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import with_real_paths
 from pynori.runtime.reporting import log
@@ -109,7 +110,7 @@ class IndexOpener:
                     why = with_real_paths(f"{type(error).__name__}: {path}/{error}")
                     environments.append(Environment(owner, why, None if is_aside else path))
                 continue
-            if owner.database_id != self._database.id or owner.name.lower() not in wanted or self._is_ahead(store):
+            if owner.database_id != self._database.id or to_lower(owner.name) not in wanted or self._is_ahead(store):
                 store.close()
                 with self._staying_on_failure(path):
                     self._folders.remove(path)

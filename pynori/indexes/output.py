@@ -28,6 +28,7 @@ from pynori_core.writer import without_metadata
 
 from pynori.errors import DocumentConflict
 from pynori.indexes.reference_pattern import ReferencePattern
+from pynori.letters import to_lower
 from pynori.limits import INDEX_WRITE_BACK_BATCH
 from pynori.text.filters import lower
 
@@ -215,7 +216,7 @@ class OutputWriter:
         if listed is None:
             return ID_IS_TAKEN
         expected_change_vector: str | None = "" if stored is None else stored.change_vector
-        if stored is not None and stored.collection.lower() != self._reference_collection.lower():
+        if stored is not None and to_lower(stored.collection) != to_lower(self._reference_collection):
             batch.delete(id, expected_change_vector)  # it was left by an index with another collection
             listed, expected_change_vector = [], None
         updated = [result for result in listed if changes.get(result, True)]

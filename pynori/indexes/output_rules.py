@@ -17,6 +17,7 @@ from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.feeding import Feeder
 from pynori.indexes.index import Index
 from pynori.indexes.output import is_result_id
+from pynori.letters import to_lower
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def check_output(
     """
     check_no_circle(definition, feeder, indexes, earlier)
     collection = definition.output_collection or ""
-    if collection.lower() not in _outputs(indexes, earlier).values():
+    if to_lower(collection) not in _outputs(indexes, earlier).values():
         _check_no_others(database, collection)
 
 
@@ -51,8 +52,8 @@ def check_no_circle(
 ) -> None:
     """Raise IndexInvalid for results that the index would read itself. The arguments are those of `check_output`."""
     reads = {key: _reads(index.feeder) for key, index in indexes.items() if index.feeder is not None}
-    reads.update((other.name.lower(), _reads(its_feeder)) for other, its_feeder in earlier)
-    reads[definition.name.lower()] = _reads(feeder)
+    reads.update((to_lower(other.name), _reads(its_feeder)) for other, its_feeder in earlier)
+    reads[to_lower(definition.name)] = _reads(feeder)
     outputs = _outputs(indexes, earlier)
     _check_unread(definition, definition.output_collection or "", reads, outputs)
     if definition.output_pattern is not None and definition.output_pattern_collection:
@@ -62,11 +63,11 @@ def check_no_circle(
 def _outputs(indexes: Mapping[str, Index], earlier: list[tuple[IndexDefinition, Feeder]]) -> dict[str, str]:
     """The collection that each index writes, in lower case."""
     outputs = {
-        key: index.definition.output_collection.lower()
+        key: to_lower(index.definition.output_collection)
         for key, index in indexes.items()
         if isinstance(index.definition, IndexDefinition) and index.definition.output_collection is not None
     }
-    outputs.update((other.name.lower(), (other.output_collection or "").lower()) for other, _ in earlier)
+    outputs.update((to_lower(other.name), to_lower(other.output_collection or "")) for other, _ in earlier)
     return outputs
 
 
@@ -98,14 +99,14 @@ def _check_unread(
     reads: the collections that each index reads and loads, in lower case; None: all. The definition's own are among
     them. outputs: the collection that each index writes, in lower case.
     """
-    start = target.lower()
+    start = to_lower(target)
     reached, waiting = {start}, [start]
     while waiting:
         collection = waiting.pop()
         for name, read_collections in reads.items():
             if read_collections is not None and collection not in read_collections:
                 continue
-            if name == definition.name.lower():
+            if name == to_lower(definition.name):
                 raise IndexInvalid(
                     f"Index '{definition.name}' is defined to output the Reduce results to documents in Collection "
                     f"'{target}', which it reads itself, directly or through other indexes"

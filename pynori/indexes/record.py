@@ -13,6 +13,7 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import ARCHIVED, IndexDefinition
 from pynori.indexes.settings import WorkSettings, check_names, work_settings
 from pynori.indexes.tables import Definition, definitions_of
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import Clock, wire_time
 
 
@@ -64,7 +65,7 @@ class IndexRecord:
         Applications deploy the definition of a locked index again, and any difference would be an error.
         """
         static, _ = self._definitions.index_tables(self._database)
-        stored = {key.lower(): entry for key, entry in static.items()}.get(name.lower(), {})
+        stored = {to_lower(key): entry for key, entry in static.items()}.get(to_lower(name), {})
         return stored if stored.get("LockMode") == "LockedError" else None
 
     def rule_to_state(self, definition: Definition) -> dict[str, str]:

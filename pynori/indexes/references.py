@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from pynori_core.base import xxh3_64_of
 
+from pynori.letters import to_lower
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -125,7 +126,7 @@ class References:
 
 def value_term(key: str, value: bytes) -> str:
     """Return the term for a compare-exchange value: a hash of its JSON, then its key, truncated if too long."""
-    term = f"{xxh3_64_of(value):0{HASH_SIZE}x}{key.lower()}"
+    term = f"{xxh3_64_of(value):0{HASH_SIZE}x}{to_lower(key)}"
     return term.encode()[:TERM_SIZE_MAX].decode(errors="ignore")
 
 

@@ -15,6 +15,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import IndexNotCreated, InvalidArgument
+from pynori.letters import to_lower
 
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
@@ -64,13 +65,15 @@ def work_settings(
     numbers: dict[str, int] = {}
     for source in (database, configuration):
         for key, value in source.items():
-            number = _whole_number(key.lower(), value)
+            number = _whole_number(to_lower(key), value)
             if number is not None:
-                numbers[key.lower()] = number
+                numbers[to_lower(key)] = number
     timeout = numbers.get("indexing.maptimeoutinsec", -1)
     minutes = numbers.get("indexing.timetowaitbeforemarkingautoindexasidleinmin")
     hours = numbers.get("indexing.timetowaitbeforedeletingautoindexmarkedasidleinhrs")
-    strings = {key.lower(): str(value).strip().lower() for key, value in (*database.items(), *configuration.items())}
+    strings = {
+        to_lower(key): to_lower(str(value).strip()) for key, value in (*database.items(), *configuration.items())
+    }
     engine = strings.get(f"indexing.{'auto' if is_auto else 'static'}.searchenginetype")
     return WorkSettings(
         numbers.get("indexing.mapbatchsize", limits.INDEX_BATCH_DOCUMENTS_MAX),
@@ -116,7 +119,7 @@ def skipped_settings(settings: Mapping[str, object]) -> list[str]:
 
 def _is_unusable(key: str, value: object) -> bool:
     is_given = value is not None and bool(str(value).strip())
-    return is_given and key.lower() in _NUMBERS and _whole_number(key.lower(), value) is None
+    return is_given and key.lower() in _NUMBERS and _whole_number(to_lower(key), value) is None
 
 
 def _why_unusable(key: str, value: object) -> str:
@@ -141,7 +144,7 @@ def _check_value(index: str, key: str, value: str) -> None:
     if key.lower() not in _WORDS:
         return
     is_valid, expected = _WORDS[key.lower()]
-    if not is_valid(value.strip().lower()):
+    if not is_valid(to_lower(value.strip())):
         raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {expected}, got '{value[:40]}'")
 
 
@@ -152,7 +155,7 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
         if key.lower() not in SETTING_NAMES:
             import difflib
 
-            close_names = difflib.get_close_matches(key.lower(), SETTING_NAMES, 1, 0.8)
+            close_names = difflib.get_close_matches(to_lower(key), SETTING_NAMES, 1, 0.8)
             hint = f"; did you mean {SETTING_NAMES[close_names[0]]}" if close_names else ""
             raise IndexNotCreated(
                 f"Could not create index '{index}' because the configuration option key '{key[:100]}' is not "
@@ -163,7 +166,7 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
 def passed_over(configuration: Mapping[str, str]) -> list[str]:
     """Return the names of a definition's settings that Pynori ignores."""
     obeyed = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE, ARCHIVED_DEFAULT)
-    return sorted(key for key in configuration if key.lower() not in obeyed)
+    return sorted(key for key in configuration if to_lower(key) not in obeyed)
 
 
 def _is_switch(value: str) -> bool:
@@ -217,4 +220,4 @@ _NAMES: Final = """
     TimeSinceLastQueryAfterWhichDeepCleanupCanBeExecutedInMin TimeToWaitBeforeDeletingAutoIndexMarkedAsIdleInHrs
     TimeToWaitBeforeMarkingAutoIndexAsIdleInMin TransactionSizeLimitInMb UseCompoundFileInMerging
 """
-SETTING_NAMES: Final = {f"indexing.{name.lower()}": f"Indexing.{name}" for name in _NAMES.split()}
+SETTING_NAMES: Final = {f"indexing.{to_lower(name)}": f"Indexing.{name}" for name in _NAMES.split()}

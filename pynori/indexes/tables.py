@@ -18,6 +18,7 @@ from pynori.errors import InvalidArgument, PynoriError
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import ARCHIVED, ARCHIVED_RULES, IndexDefinition
 from pynori.indexes.settings import ARCHIVED_DEFAULT
+from pynori.letters import to_lower
 
 Definition = IndexDefinition | AutoIndexDefinition
 
@@ -69,11 +70,11 @@ def definitions_of(
             }
             try:
                 if table is static:
-                    definitions[name.lower()] = IndexDefinition.from_json(cleaned, name).with_analyzers(analyzers)
+                    definitions[to_lower(name)] = IndexDefinition.from_json(cleaned, name).with_analyzers(analyzers)
                 else:
-                    definitions[name.lower()] = AutoIndexDefinition.from_json(cleaned)
+                    definitions[to_lower(name)] = AutoIndexDefinition.from_json(cleaned)
             except (PynoriError, LookupError, TypeError, ValueError) as error:
-                definitions[name.lower()] = UnreadableDefinition(
+                definitions[to_lower(name)] = UnreadableDefinition(
                     name, (f"its stored definition cannot be read: {error}",)
                 )
     return definitions

@@ -25,6 +25,7 @@ from pynori.indexes.feeding import FeedResult, MapItem, collections_to_read, doc
 from pynori.indexes.maps import MapInput, Mapped, Maps
 from pynori.indexes.reducers import Reducer, make_reducer
 from pynori.indexes.static_feeder import in_parts
+from pynori.letters import to_lower
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -114,7 +115,7 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
                 if trial.size_bytes > _ROWS_SIZE_BYTES_MAX:
                     read.more = True
                     break
-                others = [item for item in part if item.id.lower() != id.lower()]
+                others = [item for item in part if to_lower(item.id) != to_lower(id)]
                 trial.documents += len(others)
                 for document, mapped in trial.outputs(snapshot, collection, others):
                     trial.take(document, mapped, keys)

@@ -19,6 +19,7 @@ import msgspec
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import Input, Load, ScriptOutcome, call_all, encode, load_nothing
 from pynori.js.engine import Program, ProgramRunner
+from pynori.letters import to_lower
 
 ALL_COLLECTIONS = "@all_docs"
 DYNAMIC_FIELDS = "_"
@@ -93,7 +94,7 @@ class JavaScriptMap:
             ):
                 return None
             for name in description.collections:
-                by_lower_name.setdefault(name.lower(), name)
+                by_lower_name.setdefault(to_lower(name), name)
         return list(by_lower_name.values())
 
     def map_batch(
@@ -208,7 +209,7 @@ def entry_field(name: str, value: Any) -> EntryField:
     explicit_name = value.get("$name")
     inner = entry_field(explicit_name if isinstance(explicit_name, str) else name, value["$value"])
     options = value.get("$options")
-    options = {str(key).lower(): option for key, option in options.items()} if isinstance(options, dict) else {}
+    options = {to_lower(str(key)): option for key, option in options.items()} if isinstance(options, dict) else {}
     boost = value.get("$boost")
     return EntryField(
         inner.name,
@@ -243,5 +244,5 @@ def text_option(options: Mapping[str, Any], name: str) -> str | None:
 def storage_option(value: Any) -> bool | None:
     """The option for storing. Scripts write true and false, or Yes and No."""
     if isinstance(value, str):
-        return {"yes": True, "no": False, "true": True, "false": False}.get(value.lower())
+        return {"yes": True, "no": False, "true": True, "false": False}.get(to_lower(value))
     return value if isinstance(value, bool) else None

@@ -14,6 +14,7 @@ from pynori_core.expressions import UNICODE_CATEGORIES
 
 from pynori.expr import regex, tree
 from pynori.expr.tree import Call, Cast, Coalesce, Compare, Expression, Index, Literal, Mark
+from pynori.letters import to_lower
 
 # Methods that call a function of the engine with the value as its first argument. Each name maps to that function, and
 # to the least and the most arguments that the method takes.
@@ -121,8 +122,8 @@ STATIC: Final[dict[str, tuple[str, int, int]]] = {
     "Math.Pow": ("power", 2, 2),
     "Math.Sqrt": ("square_root", 1, 1),
     "Math.Atan2": ("atan2", 2, 2),
-    **{f"Math.{name}": (name.lower(), 1, 1) for name in ("Log", "Log10", "Exp", "Sin", "Cos", "Tan", "Asin", "Acos")},
-    **{f"Math.{name}": (name.lower(), 1, 1) for name in ("Log2", "Sinh", "Cosh", "Tanh")},
+    **{f"Math.{name}": (to_lower(name), 1, 1) for name in ("Log", "Log10", "Exp", "Sin", "Cos", "Tan", "Asin", "Acos")},
+    **{f"Math.{name}": (to_lower(name), 1, 1) for name in ("Log2", "Sinh", "Cosh", "Tanh")},
     "Math.Cbrt": ("cube_root", 1, 1),
     "Char.GetUnicodeCategory": ("unicode_category", 1, 1),
     "CharUnicodeInfo.GetUnicodeCategory": ("unicode_category", 1, 1),
@@ -206,7 +207,7 @@ CONSTANTS: Final[dict[str, Expression]] = {
     **{f"Encoding.{name}": Literal(name)
        for name in ("UTF8", "Default", "ASCII", "Latin1", "Unicode", "BigEndianUnicode", "UTF32")},
     "TimeZoneInfo.Utc": Literal("UTC"),
-    **{f"Uri.UriScheme{name}": Literal(name.lower()) for name in ("Http", "Https", "Ftp", "File", "Mailto")},
+    **{f"Uri.UriScheme{name}": Literal(to_lower(name)) for name in ("Http", "Https", "Ftp", "File", "Mailto")},
     **{f"UnicodeCategory.{name}": Literal(name) for name in map(bytes.decode, UNICODE_CATEGORIES.values())},
     **{f"FieldStorage.{name}": Literal(name) for name in ("Yes", "No")},
     **{f"FieldIndexing.{name}": Literal(name) for name in ("No", "Search", "Exact", "Highlighting", "Default")},

@@ -15,6 +15,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from pynori.letters import to_lower
 from pynori.linq.functions import CASTS, HASHES
 
 _STRINGS: Final = {
@@ -88,7 +89,7 @@ _BYTES: Final = {
     "Convert.FromHexString(s)": 'Native.host("from_hex", s)',
     "BitConverter.ToString(bytes)": 'Native.host("to_hex", bytes, "-")',
     "ComputeHash(algorithm, bytes)": 'Native.host("digest", algorithm, bytes)',
-    **{f"{name}.Create()": f'"{name.lower()}"' for name in HASHES},
+    **{f"{name}.Create()": f'"{to_lower(name)}"' for name in HASHES},
     **{f"{name}.HashData(bytes)": f"{name}.Create().ComputeHash(bytes)" for name in HASHES},
 }  # fmt: skip
 

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+from pynori.letters import to_lower
 from pynori.limits import LINQ_DEPTH_MAX
 from pynori.linq import ast
 from pynori.linq.ast import Expression, Place
@@ -295,7 +296,7 @@ class StatementParser(Parser):
         token, place = self.token, self.place()
         if token.kind == TEXT and token.text.startswith("'"):
             return ast.CastTo("char", super().primary(), place, is_nullable=True)
-        if token.kind == NUMBER and (suffix := token.text[len(token.text.rstrip("uUlL")) :].lower()):
+        if token.kind == NUMBER and (suffix := to_lower(token.text[len(token.text.rstrip("uUlL")) :])):
             return ast.CastTo("uint" if suffix == "u" else "long", super().primary(), place)
         if self.take_word("throw"):
             thrown = self.expression()

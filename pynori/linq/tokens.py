@@ -14,6 +14,7 @@ from typing import Final
 
 from pynori.errors import CompilationError
 from pynori.expr.tree import position_of
+from pynori.letters import to_lower
 from pynori.limits import LINQ_DEPTH_MAX, LINQ_PROBLEM_SIZE_MAX, LINQ_SIZE_MAX
 
 NAME, NUMBER, TEXT, SYMBOL, END = "name", "number", "text", "symbol", "end"
@@ -206,7 +207,7 @@ def _number(piece: str) -> int | float | Decimal:
     if plain[:2].lower() == "0x":
         return _integer(int(plain.rstrip("uUlL"), 16))
     digits = plain.rstrip("mMdDfFlLuU")
-    suffix = plain[len(digits) :].lower()
+    suffix = to_lower(plain[len(digits) :])
     if suffix == "m":
         with contextlib.suppress(InvalidOperation):
             return Decimal(digits)

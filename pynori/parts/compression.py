@@ -13,6 +13,7 @@ from pynori_core.documents import key_of, zstd_installed
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument
+from pynori.letters import is_printable
 from pynori.parts.fields import OBJECT, SWITCH, TEXTS, typed
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.problems import Problem
@@ -32,7 +33,7 @@ def checked_compression(given: Mapping[str, Any]) -> dict[str, Any]:
             f"'Collections' must have at most {_COLLECTIONS_MAX} names, got {len(names)}. Compress all collections."
         )
     for name in names:
-        if not (name.isprintable() and 0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX):
+        if not (is_printable(name) and 0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX):
             raise InvalidArgument(
                 f"each name must be printable and have 1 to {limits.ID_SIZE_BYTES_MAX} bytes, got {name!a:.60}"
             )

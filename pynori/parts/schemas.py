@@ -16,6 +16,7 @@ from pynori_core.documents import Batch, key_of
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, PynoriError, with_our_errors
+from pynori.letters import is_printable
 from pynori.parts.fields import NAMED_OBJECTS, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.problems import Problem
@@ -103,7 +104,7 @@ def _check_size(definitions: Mapping[str, Mapping[str, Any]]) -> None:
 
 def _checked_definition(name: str, given: Mapping[str, Any], check: Callable[[str], object]) -> dict[str, Any]:
     try:
-        if not (name.strip() and name.isprintable() and len(name.encode()) <= _NAME_SIZE_BYTES_MAX):
+        if not (name.strip() and is_printable(name) and len(name.encode()) <= _NAME_SIZE_BYTES_MAX):
             raise InvalidArgument(f"the name must be printable and have 1 to {_NAME_SIZE_BYTES_MAX} bytes")
         if name.startswith("@") and name.lower() != "@empty":
             raise InvalidArgument("the database's own collections cannot have a schema")

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.queries.json_text import strict
 
 Choice = TypeVar("Choice", bound=Enum)
@@ -86,4 +87,4 @@ class Options:
 
 def folded(name: str) -> str:
     """A name without case and underscores."""
-    return name.replace("_", "").lower()
+    return to_lower(name.replace("_", ""))

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from pynori.errors import OperationCanceled
+from pynori.letters import to_lower
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
@@ -117,7 +118,7 @@ class RunningQueries:
     def kill(self, index_name: str, id: int) -> bool:
         """End a query; returns whether it was running."""
         query = self._running.get(id)
-        if query is None or query.index_name.lower() != index_name.lower():
+        if query is None or to_lower(query.index_name) != to_lower(index_name):
             return False
         query.job.cancel(OperationCanceled(f"query {id} on '{query.index_name}' was cancelled on request"))
         if query.wait is not None:

@@ -22,6 +22,7 @@ from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
 from pynori.js_syntax.facts import facts_of
+from pynori.letters import to_lower
 from pynori.limits import SCRIPT_SHORT_CALLS_MAX
 from pynori.queries.json_text import encode, quoted
 from pynori.rql.ast import Query
@@ -105,7 +106,9 @@ class QueryScripts:
 
     def sort(self, name: str, values: list[Any]) -> list[int]:
         """The positions of values in the order of a registered sorter. Raises SorterDoesNotExist, JavaScriptError."""
-        code = next((code for sorter_name, code in self._sorters.items() if sorter_name.lower() == name.lower()), None)
+        code = next(
+            (code for sorter_name, code in self._sorters.items() if to_lower(sorter_name) == to_lower(name)), None
+        )
         if code is None:
             raise SorterDoesNotExist(f"There is no sorter with '{name}' name")
         program = sorter_program(code, self._realm)

@@ -44,6 +44,7 @@ from pynori.errors import (
     PynoriError,
     with_our_errors,
 )
+from pynori.letters import to_lower
 from pynori.queries.pipeline.held import new_moment_id
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.request import QueryRequest, from_body
@@ -262,7 +263,7 @@ def collection_read_by(body: str) -> bytes:
     """Return the key of the only collection on which a query's result depends, or else WHOLE_DATABASE."""
     query = parse(request_in(body.encode()).text)
     has_script = query.declarations or (query.select is not None and query.select.script is not None)
-    has_other_calls = not _LOCAL_FUNCTIONS.issuperset(map(str.lower, query.called_names))
+    has_other_calls = not _LOCAL_FUNCTIONS.issuperset(map(to_lower, query.called_names))
     if query.source.kind is not SourceKind.COLLECTION or query.loads or query.includes or has_script or has_other_calls:
         return WHOLE_DATABASE
     return _key_of(query.source.name)

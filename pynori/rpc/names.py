@@ -7,6 +7,7 @@ from functools import lru_cache
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 
 # A shard that is restored on another cluster takes the Unix time in seconds as its term, and its indexes begin again.
 RESTORED_TERM_MIN = 1_000_000_000
@@ -23,7 +24,7 @@ def parse_namespace(name: str) -> bytes:
             f"a namespace must have 1 to {limits.KV_NAMESPACE_SIZE_MAX} ASCII letters, digits, '_', '-' or '.',"
             f" got {name[:100]!r}"
         )
-    return name.lower().encode("ascii")
+    return to_lower(name).encode("ascii")
 
 
 def fencing_token(term: int, index: int) -> int:

@@ -9,10 +9,11 @@ from enum import IntEnum
 from urllib.parse import quote
 
 from pynori import errors
+from pynori.letters import to_lower
 
 Fields = tuple[tuple[bytes, bytes], ...]
 
-ERROR_FIELD = errors.CODE_FIELD.lower().encode("ascii")
+ERROR_FIELD = to_lower(errors.CODE_FIELD).encode("ascii")
 TLS_REQUIRED = b"this server requires TLS and a client certificate"  # the text of its GOAWAY
 MESSAGE_SIZE_MAX = 600  # characters; with their escapes they stay below the 8 KB of trailers that clients take
 CLUSTER_FIELD = b"pynori-cluster"  # the id of the cluster for which a call is meant

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.limits import RQL_IN_TERMS_MAX, RQL_OPERATORS_MAX
 from pynori.rql import tokens
 from pynori.rql.ast import (
@@ -131,7 +132,7 @@ class ConditionParser(TokenReader):
             return Comparison(operator, left, self.arithmetic(), start)
         if kind != NAME:
             return left
-        keyword = token_text.lower()
+        keyword = to_lower(token_text)
         if keyword == "in":
             return self._in(left, every=False)
         if keyword == "between":
@@ -229,7 +230,7 @@ class ConditionParser(TokenReader):
         if kind == NAME:
             if self.next_is("("):
                 return self.call()
-            lower = token_text.lower()
+            lower = to_lower(token_text)
             if lower in _CONSTANTS and not self.next_is("."):
                 self.index += 1
                 return Literal(_CONSTANTS[lower], start)
@@ -301,7 +302,7 @@ class ConditionParser(TokenReader):
             return token_text in ",.)"
         if kind != NAME:
             return kind == END
-        following = token_text.lower()
+        following = to_lower(token_text)
         if self.word() == "not":
             # `not order = 1` negates; only `not in (..)` and its like begin with a field called `not`.
             return following in ("in", "between", "all")
@@ -361,7 +362,7 @@ class ConditionParser(TokenReader):
         kind, token_text, start = self.tokens[self.index]
         if kind == NAME and token_text.lower() in ("and", "or") and self.next_is(",", ")"):
             self.index += 1
-            return Path((token_text.lower(),), False, start)
+            return Path((to_lower(token_text),), False, start)
         expression = self.condition()
         alias = self.alias()
         return expression if alias is None else Named(expression, alias, start)

@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.rql.ast import Call
 from pynori.vectors.values import EMBEDDINGS
 
@@ -184,7 +185,7 @@ _ROWS: Final = (
 )  # fmt: skip
 
 FUNCTIONS: Final = {each.name: each for each in _ROWS}
-SPELLINGS: Final = {each.name.lower(): each.name for each in _ROWS}
+SPELLINGS: Final = {to_lower(each.name): each.name for each in _ROWS}
 
 # What only reports can compute (reports.py). An operator is parsed as a call, and has its precedence here. A function
 # is in lower case, and has the numbers of arguments that it accepts, and their description.
@@ -218,10 +219,10 @@ def refused(name: str, role: Role, declared: Iterable[str] = ()) -> InvalidQuery
     if role is Role.SELECT and name in names_of(Role.GROUP_FIELD):
         advice = " The number of matches is TotalResults (count() in Python)." if name == "count" else ""
         return InvalidQuery(f"{name}() in select needs a group by clause.{advice}")
-    known = {each.lower(): each for each in (*names_of(role), *declared)}
+    known = {to_lower(each): each for each in (*names_of(role), *declared)}
     import difflib
 
-    near = difflib.get_close_matches(name.lower(), known, 1)
+    near = difflib.get_close_matches(to_lower(name), known, 1)
     return InvalidQuery(f"{name}() is not {role.value}" + (f"; did you mean {known[near[0]]}()?" if near else ""))
 
 

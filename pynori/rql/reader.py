@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from pynori.errors import InvalidQuery, QuerySyntaxError
+from pynori.letters import to_lower
 from pynori.limits import RQL_DEPTH_MAX
 from pynori.rql import tokens
 from pynori.rql.ast import Expression, Script
@@ -44,13 +45,13 @@ class TokenReader:
 
     def failed_at(self, node: Expression, expected: str) -> InvalidQuery:
         """The error for an expression that may not stand where it stands."""
-        found = type(node).__name__.lower()
+        found = to_lower(type(node).__name__)
         return InvalidQuery.at(self.text, node.position, "a " + found, expected)
 
     def word(self) -> str:
         """The current token as a keyword, lower-case; empty if it is none."""
         kind, token_text, _ = self.tokens[self.index]
-        return token_text.lower() if kind == NAME else ""
+        return to_lower(token_text) if kind == NAME else ""
 
     def next_is(self, *punctuation: str) -> bool:
         """Whether the token behind the current one is one of these."""

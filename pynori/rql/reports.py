@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from pynori.letters import to_lower
 from pynori.rql.ast import (
     Between,
     Call,
@@ -66,7 +67,7 @@ def _calls_in(node: Expression) -> Iterator[Call]:
 
 
 def _is_extension(call: Call) -> bool:
-    name = call.name.lower()
+    name = to_lower(call.name)
     return name in OPERATORS or name in REPORT_VALUES or (name in REPORT_AGGREGATES and name not in _OF_INDEXES)
 
 

@@ -10,6 +10,7 @@ import re
 from dataclasses import replace
 from typing import Any, Final
 
+from pynori.letters import to_lower
 from pynori.rql import tokens
 from pynori.rql.ast import Duration, Expression, Literal, Parameter, Path, TimeSeriesQuery
 from pynori.rql.conditions import ConditionParser
@@ -36,7 +37,7 @@ def duration(text: str, position: int = 0) -> Duration | None:
     match = _DURATION.fullmatch(text)
     if match is None:
         return None
-    word = match[2].lower()
+    word = to_lower(match[2])
     unit = _UNITS.get(word) or _UNITS.get(word.removesuffix("s"))
     return None if unit is None or int(match[1]) == 0 else Duration(int(match[1]), unit, position)
 

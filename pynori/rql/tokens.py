@@ -14,6 +14,7 @@ from typing import Final
 
 from pynori.errors import InvalidQuery, QuerySyntaxError
 from pynori.js_syntax import tokens as js
+from pynori.letters import to_lower
 from pynori.limits import RQL_DEPTH_MAX
 
 Token = tuple[str, str, int]
@@ -69,7 +70,7 @@ def tokenize(text: str, position: int) -> list[Token]:
 def begins_with_word(text: str, position: int, keyword: str) -> bool:
     """Whether the first thing behind blanks and comments is this keyword."""
     match = BARE_NAME.match(text, _behind_blanks(text, position))
-    return match is not None and match[0].lower() == keyword
+    return match is not None and to_lower(match[0]) == keyword
 
 
 def unquote(token_text: str) -> str:

@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.security.files import pem_blocks, read_file, unwrapped
 
 # What cryptography raises for bytes that it cannot use.
@@ -60,7 +61,7 @@ class Certificate:
         self.serves_servers = serves_all or ExtendedKeyUsageOID.SERVER_AUTH in (usages or ())
         alternative_names = extensions.get(x509.SubjectAlternativeName, ())
         hosts = [str(entry.value) for entry in alternative_names if isinstance(entry, x509.DNSName | x509.IPAddress)]
-        self.hosts = tuple(host.lower() for host in hosts or [self.name])
+        self.hosts = tuple(to_lower(host) for host in hosts or [self.name])
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Certificate) and self.der == other.der
@@ -95,7 +96,7 @@ class Certificate:
         try:
             return str(ipaddress.ip_address(host)) in self.hosts
         except ValueError:
-            name = host.rstrip(".").lower()
+            name = to_lower(host.rstrip("."))
         with contextlib.suppress(UnicodeError):
             name = name.encode("idna").decode("ascii")
         return name in self.hosts or f"*.{name.partition('.')[2]}" in self.hosts

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pynori.letters import to_lower
+
 
 def consumer_keys(consumers: Iterable[str]) -> set[str]:
     """Return what a list of consumers means. Order and repetition do not count, nor does case, as in token names."""
-    return {consumer.lower() for consumer in consumers}
+    return {to_lower(consumer) for consumer in consumers}

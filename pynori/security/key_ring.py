@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import Corrupt, StorageFailed, WrongKey
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.reporting.commands import format_command
 from pynori.security.keys import Key
@@ -105,17 +106,17 @@ class KeyRing:
         return sorted(self._saved.databases)
 
     def get(self, name: str) -> Key | None:
-        secret = self._saved.databases.get(name.lower())
+        secret = self._saved.databases.get(to_lower(name))
         return None if secret is None else Key(secret)
 
     def put(self, name: str, key: Key | None) -> None:
         """Store the key of a database, or remove it if `key` is None."""
         with self._changing:
             others = {
-                database: secret for database, secret in self._saved.databases.items() if database != name.lower()
+                database: secret for database, secret in self._saved.databases.items() if database != to_lower(name)
             }
             if key != self.get(name):
-                self._save(self._master, databases=others if key is None else {**others, name.lower(): key.secret})
+                self._save(self._master, databases=others if key is None else {**others, to_lower(name): key.secret})
 
     def note_system(self, *, is_encrypted: bool) -> None:
         with self._changing:

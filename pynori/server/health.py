@@ -12,6 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model.sharding import plain_name
+from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.time.clock import wire_time
 from pynori.server.server import Server
@@ -69,8 +70,10 @@ def _without_cause(problem: Problem) -> Problem:
 
 def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     """Return the body of `/health` for a tenant: only what concerns these databases, and nothing of the machine."""
-    wanted_names = {ALL_DATABASES, *(name.lower() for name in names)}
-    problems = [problem for problem in server.problems() if plain_name(problem.database or "").lower() in wanted_names]
+    wanted_names = {ALL_DATABASES, *(to_lower(name) for name in names)}
+    problems = [
+        problem for problem in server.problems() if to_lower(plain_name(problem.database or "")) in wanted_names
+    ]
     return {"status": _status(server, problems), **_node(server), "databases": len(names), **_problem_lists(problems)}
 
 

@@ -18,6 +18,7 @@ from pynori_core.documents import id_bucket
 
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, with_our_errors
+from pynori.letters import to_lower
 from pynori.limits import MIB
 
 SPLIT_SIZE: Final = "Sharding.MaxShardSizeInMb"
@@ -39,16 +40,18 @@ class Balancing:
 
 def checked_balancing(settings: Mapping[str, object] | None) -> Balancing:
     """Parse the balancing settings among a database's settings. Raises InvalidArgument for a wrong value."""
-    values = {name.strip().lower(): str(value).strip() for name, value in (settings or {}).items() if value is not None}
+    values = {
+        to_lower(name.strip()): str(value).strip() for name, value in (settings or {}).items() if value is not None
+    }
     default = Balancing()
 
     def size_bytes(name: str, default_bytes: int) -> int:
-        text = values.get(name.lower(), str(default_bytes // MIB))
+        text = values.get(to_lower(name), str(default_bytes // MIB))
         if not (text.isascii() and text.isdecimal() and len(text) < 12):
             raise InvalidArgument(f"the setting {name} must be a whole number of megabytes, got '{text[:40]}'")
         return int(text) * MIB
 
-    moves = values.get(MOVES.lower(), "true").lower()
+    moves = to_lower(values.get(MOVES.lower(), "true"))
     if moves not in ("true", "false"):
         raise InvalidArgument(f"the setting {MOVES} must be true or false, got '{moves[:40]}'")
     split_size_bytes = size_bytes(SPLIT_SIZE, default.split_size_bytes)

@@ -33,6 +33,7 @@ from pynori.documents.numbers import has_prefix, last_taken
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
@@ -128,7 +129,7 @@ class ShardInstance(ABC):
         if self._is_fenced:
             raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
         if not self.shard.is_current:
-            raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
+            raise ShardMoved(f"{self.shard.title} is {to_lower(self.shard.state)}, and serves no requests")
         if self.is_leaving:
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 

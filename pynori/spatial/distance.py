@@ -12,6 +12,7 @@ from typing import Final
 from pynori_core import spatial as engine
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 
 EARTH_RADIUS_KM: Final = engine.EARTH_RADIUS_KM
 DEGREE_KM: Final = EARTH_RADIUS_KM * math.pi / 180  # of latitude
@@ -36,7 +37,7 @@ def units_of(name: object, default: Units = Units.KILOMETERS) -> Units:
     if name is None:
         return default
     for units in Units:
-        if isinstance(name, str) and name.strip().lower() == units.value.lower():
+        if isinstance(name, str) and to_lower(name.strip()) == to_lower(units.value):
             return units
     raise InvalidArgument(f"units must be Kilometers or Miles, got '{str(name)[:40]}'")
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.spatial import wkt
 from pynori.spatial.distance import Units, units_of
 from pynori.spatial.shapes import WORLD, Bounds, Shape, bounding_box, many, point
@@ -70,7 +71,7 @@ class SpatialOptions(msgspec.Struct, frozen=True):
         raise InvalidArgument(f"expected a location or a shape, got {str(value)[:40]!r}")
 
     def _read_object(self, value: Mapping[str, Any]) -> Shape | None:
-        members = {str(key).lower(): member for key, member in value.items()}
+        members = {to_lower(str(key)): member for key, member in value.items()}
         if members.get("type") == "Feature" and "geometry" in members:
             return self._read(members["geometry"])
         if members.get("type") == "FeatureCollection" and "features" in members:
@@ -88,8 +89,8 @@ class SpatialOptions(msgspec.Struct, frozen=True):
 
 def options_from(definition: Mapping[str, Any] | None) -> SpatialOptions:
     """The options of a field of an index definition; None gives the default. Raises InvalidArgument."""
-    settings = {str(key).lower(): value for key, value in (definition or {}).items() if value is not None}
-    kind = str(settings.get("type", "Geography")).lower()
+    settings = {to_lower(str(key)): value for key, value in (definition or {}).items() if value is not None}
+    kind = to_lower(str(settings.get("type", "Geography")))
     if kind not in ("geography", "cartesian"):
         raise InvalidArgument(f"the type of a spatial field must be Geography or Cartesian, got '{kind[:40]}'")
     geographic = kind == "geography"

@@ -16,6 +16,7 @@ from typing import Literal
 from urllib.parse import unquote
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 
 Kind = Literal["postgresql", "mysql", "sqlite"]
 TITLES: dict[Kind, str] = {"postgresql": "PostgreSQL", "mysql": "MySQL", "sqlite": "SQLite"}
@@ -218,7 +219,7 @@ def _address(kind: Kind, pairs: Iterator[tuple[str, str]]) -> SqlAddress:
 
 def _normalize(word: str) -> str:
     """Return a word in lower case, without spaces, hyphens and underscores."""
-    return re.sub(r"[\s_-]", "", word.lower())
+    return re.sub(r"[\s_-]", "", to_lower(word))
 
 
 def _hosts_and_ports(hosts: str, port: str) -> tuple[str, str]:

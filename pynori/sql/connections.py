@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from pynori.errors import InvalidArgument, SqlFailed
+from pynori.letters import to_lower
 from pynori.runtime.system.extras import require_extra
 from pynori.sql.addresses import TITLES, Kind, SqlAddress
 
@@ -59,7 +60,7 @@ def connect_postgresql(address: SqlAddress, *, own_credentials: bool = False, **
         settings.append(f"-c statement_timeout={seconds}s")
     for name in ("channel_binding", "gssencmode", "sslnegotiation"):
         if name in options:
-            options[name] = options[name].lower()
+            options[name] = to_lower(options[name])
     named = {"host": address.host, "port": address.port, "dbname": address.database, "user": address.user}
     named |= {"password": address.password, "options": " ".join(settings).strip()}
     parameters: dict[str, Any] = {

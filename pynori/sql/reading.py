@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import SqlFailed, StatementFailed
+from pynori.letters import to_lower
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
 from pynori.sql.postgresql import Session
@@ -61,9 +62,9 @@ class SqlSource(ABC):
     def find(self, name: str) -> Table | None:
         """The table of this name; failing that, the only one whose name differs in case or quotes."""
         spellings = [(spelling, table) for table in self.tables() for spelling in self._spellings(table)]
-        plain = name.lower().replace('"', "").replace("`", "")
+        plain = to_lower(name).replace('"', "").replace("`", "")
         exact = {table for spelling, table in spellings if spelling == name}
-        matches = exact or {table for spelling, table in spellings if spelling.lower() == plain}
+        matches = exact or {table for spelling, table in spellings if to_lower(spelling) == plain}
         return matches.pop() if len(matches) == 1 else None
 
     def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
@@ -267,7 +268,7 @@ def _mysql_columns(cursor: Any) -> list[tuple[str, str]]:
     """Return the name and the type of each column of a result."""
     from pymysql.constants import FIELD_TYPE
 
-    names = {code: name.lower() for name, code in reversed(vars(FIELD_TYPE).items()) if name.isupper()}
+    names = {code: to_lower(name) for name, code in reversed(vars(FIELD_TYPE).items()) if name.isupper()}
     return [(column[0], names[column[1]]) for column in cursor.description or ()]
 
 

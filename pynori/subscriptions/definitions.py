@@ -18,6 +18,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.wire import counts_of
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
+from pynori.letters import is_printable
 from pynori.parts.fields import NUMBER, SWITCH, TEXT, TEXTS, typed
 from pynori.security.consumers import consumer_keys
 from pynori.security.tokens import contains_secret
@@ -119,7 +120,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     )  # fmt: skip
     options = {field: value for field, value in options.items() if value is not None}
     name = options.get("Name", "")
-    if len(name.encode(errors="replace")) > limits.SUBSCRIPTION_NAME_SIZE_BYTES_MAX or not name.isprintable():
+    if len(name.encode(errors="replace")) > limits.SUBSCRIPTION_NAME_SIZE_BYTES_MAX or not is_printable(name):
         raise InvalidArgument(
             f"the name of a subscription must be printable and have at most {limits.SUBSCRIPTION_NAME_SIZE_BYTES_MAX} "
             f"bytes (SUBSCRIPTION_NAME_SIZE_BYTES_MAX), got {name[:60]!r}"
@@ -138,7 +139,7 @@ def _check_consumers(consumers: Sequence[str]) -> None:
     if len(consumers) > _CONSUMERS_MAX:
         raise InvalidArgument(f"'{CONSUMERS}' must have at most {_CONSUMERS_MAX} names, got {len(consumers)}")
     for consumer in consumers:
-        if not consumer.strip() or len(consumer) > _CONSUMER_LENGTH_MAX or not consumer.isprintable():
+        if not consumer.strip() or len(consumer) > _CONSUMER_LENGTH_MAX or not is_printable(consumer):
             raise InvalidArgument(
                 f"a consumer must have 1 to {_CONSUMER_LENGTH_MAX} printable characters, got {consumer[:60]!r}"
             )

@@ -35,6 +35,7 @@ from pynori.errors import (
     Unavailable,
     with_our_errors,
 )
+from pynori.letters import to_lower
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.scheduling.jobs import Job
@@ -106,7 +107,7 @@ class Subscriptions(Part):
     def follow(self, record: Record) -> None:
         rule = archived_rule_in(record.get("Settings") or {}, "subscriptions.archiveddataprocessingbehavior")
         self._defaults = {**DEFAULTS, "ArchivedDataProcessingBehavior": rule} if rule else DEFAULTS
-        stored_names = (entry["SubscriptionName"].lower() for entry in self.store.all())
+        stored_names = (to_lower(entry["SubscriptionName"]) for entry in self.store.all())
         for name in {*self._feeds, *self._holds, *stored_names}:
             self.changed(name)
 
@@ -187,7 +188,7 @@ class Subscriptions(Part):
         if self._is_closed:
             raise DatabaseClosed(f"'{self.database.name}' was closed")
         entry = self._served(name, self.store.get(name))
-        key = name.lower()
+        key = to_lower(name)
         if self._worker_count >= limits.SUBSCRIPTION_WORKERS_MAX:
             raise Overloaded(f"the database has {self._worker_count} subscription workers (SUBSCRIPTION_WORKERS_MAX)")
         if key not in self._feeds:
@@ -202,7 +203,7 @@ class Subscriptions(Part):
         return self._feeds[key]
 
     def has_workers(self, name: str) -> bool:
-        return name.lower() in self._feeds
+        return to_lower(name) in self._feeds
 
     def leave(self, feed: Feed, worker: Worker) -> None:
         self._worker_count -= 1
@@ -234,7 +235,7 @@ class Subscriptions(Part):
 
     def _forget(self, feed: Feed) -> None:
         """Unregister a feed, unless that has been done already."""
-        key, collection = feed.entry["SubscriptionName"].lower(), _collection_key(feed.entry)
+        key, collection = to_lower(feed.entry["SubscriptionName"]), _collection_key(feed.entry)
         if self._feeds.get(key) is feed:
             del self._feeds[key]
             self._followers[collection].remove(feed)
@@ -299,7 +300,7 @@ class Subscriptions(Part):
                 return await self.create(options, request), True
             entry = existing
         settings = await self._settings(options)
-        if name.strip() and name.lower() != entry["SubscriptionName"].lower():
+        if name.strip() and to_lower(name) != to_lower(entry["SubscriptionName"]):
             settings["SubscriptionName"] = name
         if not changes_consumers(options, entry):
             settings.pop(CONSUMERS, None)
@@ -386,7 +387,7 @@ class Subscriptions(Part):
             return [self._status(entry, self._lag(entry, snapshot, steps_max)) for entry in entries]
 
     def _status(self, entry: Entry, lag: Backlog) -> dict[str, Any]:
-        key = entry["SubscriptionName"].lower()
+        key = to_lower(entry["SubscriptionName"])
         feed, hold, totals = self._feeds.get(key), self._holds.get(key), self._totals.get(key) or Totals()
         lag_ticks = wire_ticks(self.host.clock.now()) - lag.first_ticks if lag.first_ticks else 0
         node_tag = self.store.responsible(entry)
@@ -406,7 +407,7 @@ class Subscriptions(Part):
 
     def _lag(self, entry: Entry, snapshot: DocumentSnapshot, steps_max: int) -> Backlog:
         """Count what a subscription has yet to deliver, unless nothing that the last count depends on has changed."""
-        key = entry["SubscriptionName"].lower()
+        key = to_lower(entry["SubscriptionName"])
         feed = self._feeds.get(key)
         position = feed.position if feed else Position.of(entry, self.database)
         source_state = _source_state(entry, snapshot)

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Any
 
 import pynori
+from pynori.letters import to_lower
 
 INTRODUCTION = """\
 # Python API reference
@@ -89,7 +90,7 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
         if attribute.startswith("_") or attribute in INTERNAL.get(name, ()):
             continue
         if is_method and blocking is not None and member.__doc__ == getattr(blocking, attribute, len).__doc__:
-            link = f"[`{attribute}`]({_page_of(blocking)}#{blocking.__name__.lower()}{attribute})"
+            link = f"[`{attribute}`]({_page_of(blocking)}#{to_lower(blocking.__name__)}{attribute})"
             shared[inspect.iscoroutinefunction(member)].append(link)
         elif is_method or isinstance(member, property | cached_property):
             yield f"### {name}.{attribute}"

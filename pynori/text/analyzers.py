@@ -18,6 +18,7 @@ from pynori_core import text as engine
 from pynori_core.index import NativeAnalyzer, TextAnalyzer
 
 from pynori.errors import CompilationError
+from pynori.letters import to_lower
 from pynori.text import filters, tokenizers
 from pynori.text.filters import ENGLISH, Filter
 from pynori.text.stemmer import languages
@@ -68,13 +69,13 @@ class Analyzer:
 
 def short_name(name: str) -> str:
     """The class's name in lower case, without namespace, assembly and the ending Analyzer."""
-    last = name.split(",", 1)[0].strip().rsplit(".", 1)[-1].lower()
+    last = to_lower(name.split(",", 1)[0].strip().rsplit(".", 1)[-1])
     return last.removesuffix("analyzer") or last
 
 
 def is_called(known: str, name: str) -> bool:
     """Whether a field that asks for `name` means the registered analyzer `known`."""
-    return known.lower() == name.lower() or short_name(known) == short_name(name)
+    return to_lower(known) == to_lower(name) or short_name(known) == short_name(name)
 
 
 def find_analyzer(name: str, field_name: str, own: Mapping[str, Analyzer] | None = None) -> Analyzer:

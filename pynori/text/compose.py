@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.errors import CompilationError, InvalidArgument
+from pynori.letters import to_lower
 from pynori.limits import ANALYZER_DEFINITION_SIZE_MAX, ANALYZER_FILTERS_MAX, STOP_WORDS_MAX
 from pynori.text import filters, tokenizers
 from pynori.text.analyzers import Analyzer, shipped, short_name
@@ -66,11 +67,11 @@ def _filter_from_json(step: Any) -> Filter:
 def _lower_keys(value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise InvalidArgument(f"expected an object, got {str(value)[:40]!r}")
-    return {str(key).lower(): each for key, each in value.items()}
+    return {to_lower(str(key)): each for key, each in value.items()}
 
 
 def _tokenizer(name: str) -> Tokenizer:
-    found = TOKENIZERS.get(name.rsplit(".", 1)[-1].lower().removesuffix("tokenizer"))
+    found = TOKENIZERS.get(to_lower(name.rsplit(".", 1)[-1]).removesuffix("tokenizer"))
     if found is None:
         raise InvalidArgument(f"unknown tokenizer '{name[:40]}'")
     return found
@@ -201,7 +202,7 @@ def _own_arguments(text: str) -> str:
 
 def _part(class_name: str, arguments: str) -> list[Filter | Tokenizer | None]:
     """The steps of one `new Class(arguments)`, last first. Only texts and numbers count as arguments."""
-    short = class_name.rsplit(".", 1)[-1].lower()
+    short = to_lower(class_name.rsplit(".", 1)[-1])
     texts = [match.group(1) for match in _LITERAL.finditer(arguments) if match.group(1) is not None]
     numbers = [int(match.group(2)) for match in _LITERAL.finditer(arguments) if match.group(2) is not None]
     if short.endswith("tokenizer"):

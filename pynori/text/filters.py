@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
-from functools import cache
 from typing import Final
 
 import msgspec
 from pynori_core import text as engine
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.limits import GRAM_SIZE_MAX
 from pynori.text.stemmer import stemmer
 from pynori.text.tokenizers import Token
@@ -37,20 +37,9 @@ class Filter(msgspec.Struct, frozen=True):
 
 def lower(text: str) -> str:
     """Simple lower-casing, character by character: the rule by which the engine compares ids and texts."""
-    return text.lower() if text.isascii() else "".join(map(_lower_character, text))
-
-
-def _lower_character(character: str) -> str:
-    """Ask the engine, whose table stays that of Unicode 14, about each character that this Python would change."""
-    if character.lower() == character:
-        return character
-    return _lower_capital(character)
-
-
-@cache
-def _lower_capital(character: str) -> str:
-    [(term, _)] = engine.terms(character, engine.WHITESPACE | engine.LOWER)
-    return term
+    if "\u03a3" in text or "\u0130" in text:  # Python has special rules for the capital sigma and the dotted I.
+        return "".join(character if character == "\u0130" else to_lower(character) for character in text)
+    return to_lower(text)
 
 
 def fold(text: str) -> str:

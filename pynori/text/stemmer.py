@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.limits import STEMS_CACHED
 
 
@@ -31,7 +32,7 @@ def stemmer(language: str) -> Callable[[str], str]:
     """
     import snowballstemmer
 
-    name = language.strip().lower()
+    name = to_lower(language.strip())
     if name not in languages():
         raise InvalidArgument(
             f"there is no stemmer for '{language[:40]}'. Use one of {', '.join(sorted(languages()))}."

@@ -30,6 +30,7 @@ from pynori.cdc.stored import key_in_id, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED
 from pynori.etl.source import is_possible_id
 from pynori.js_syntax.facts import facts_of
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs, threads
 from pynori.sql.postgresql import Session
 from pynori.text.filters import lower
@@ -83,7 +84,7 @@ class CapturedComparison(Comparison):
         ]
         self._has_scripts = any(scripts)
         self._assigned = facts_of(*scripts).assigned_properties
-        self._ignored = {name.lower() for name in options.ignore}
+        self._ignored = {to_lower(name) for name in options.ignore}
         self._size_bytes = 0  # of the last page
         self._unmatched_count = 0  # of the documents without a row that are taken for the application's
         self._unmatched_example = ""
@@ -375,7 +376,7 @@ class CapturedComparison(Comparison):
         return Finding(Kind.EXTRA, "the document", SHARED if self._is_shared else "", is_unknown=True)
 
     def _is_ignored(self, name: str) -> bool:
-        return name in self._assigned or name.lower() in self._ignored
+        return name in self._assigned or to_lower(name) in self._ignored
 
 
 def _add_rows(

@@ -25,6 +25,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
 from pynori.etl.targets.documents import DocumentTarget, Head
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 from pynori.verify.outgoing import OutgoingComparison, Sides
@@ -261,14 +262,14 @@ class DocumentComparison(OutgoingComparison):
     def _add_extension(self, copy: _Copy, command: Command) -> None:
         """Add the attachment, counters or time series of a command to what a copy must have."""
         if command["Type"] == "AttachmentPUT":
-            copy.attachments[command["Name"].lower()] = command["content"].hash
+            copy.attachments[to_lower(command["Name"])] = command["content"].hash
             return
         self._has_extensions = True
         if command["Type"] == "Counters":
             operations = command["Counters"]["Operations"]
-            copy.extensions.update(f"counter {operation['CounterName'].lower()}" for operation in operations)
+            copy.extensions.update(f"counter {to_lower(operation['CounterName'])}" for operation in operations)
         else:
-            copy.extensions.add(f"time series {command['TimeSeries']['Name'].lower()}")
+            copy.extensions.add(f"time series {to_lower(command['TimeSeries']['Name'])}")
 
     def _differing_names(self, copy: _Copy, stored: Fields) -> list[str]:
         """Return the names of the fields and extensions in which the target's document differs from the copy."""
@@ -277,7 +278,7 @@ class DocumentComparison(OutgoingComparison):
         names = [name for name in names if not is_same_value(expected.get(name, ABSENT), stored.get(name, ABSENT))]
         wanted, present = expected[METADATA], own_metadata(stored[METADATA])
         collection = _value_of(wanted.get("@collection", "@empty"))
-        if str(collection).lower() != str(_value_of(present.get("@collection", "@empty"))).lower():
+        if to_lower(str(collection)) != to_lower(str(_value_of(present.get("@collection", "@empty")))):
             names.append("@collection")
         for name in sorted((wanted.keys() | present.keys()).difference(_MAINTAINED)):
             if not is_same_value(wanted.get(name, ABSENT), present.get(name, ABSENT)):
@@ -290,7 +291,7 @@ class DocumentComparison(OutgoingComparison):
         """Read documents from the target, and yield each id with its fields, or with None if it is missing."""
         for start in range(0, len(ids), _REQUEST_IDS):
             part = ids[start : start + _REQUEST_IDS]
-            response = self._target.read({"metadataOnly": str(metadata_only).lower()}, part)
+            response = self._target.read({"metadataOnly": to_lower(str(metadata_only))}, part)
             yield from zip(part, msgspec.json.decode(response, type=_Loaded).results, strict=True)
 
     def _collections_of(self, ids: Sequence[str]) -> dict[str, str]:
@@ -331,9 +332,9 @@ def _value_of(value: Any) -> Any:
 def _lacking_extensions(copy: _Copy, metadata: dict[str, Any]) -> list[str]:
     """Return the extensions of a copy that the stored metadata lacks, and attachments with another hash."""
     hashes = {
-        attachment["Name"].lower(): attachment["Hash"] for attachment in _value_of(metadata.get("@attachments", ()))
+        to_lower(attachment["Name"]): attachment["Hash"] for attachment in _value_of(metadata.get("@attachments", ()))
     }
-    present = {f"counter {name.lower()}" for name in _value_of(metadata.get("@counters", ()))}
-    present |= {f"time series {name.lower()}" for name in _value_of(metadata.get("@timeseries", ()))}
+    present = {f"counter {to_lower(name)}" for name in _value_of(metadata.get("@counters", ()))}
+    present |= {f"time series {to_lower(name)}" for name in _value_of(metadata.get("@timeseries", ()))}
     attachments = [f"attachment {name}" for name, hash in copy.attachments.items() if hashes.get(name) != hash]
     return attachments + sorted(copy.extensions - present)

@@ -22,6 +22,7 @@ from pynori.documents.foreign_rows import ForeignRow
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Change, Position, Source, etag_of, is_possible_id
 from pynori.etl.targets.base import Refused, Setting, Target
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options
@@ -68,7 +69,7 @@ class OutgoingComparison(Comparison):
         self._script = target.script()
         variants = variants_of(self.transform)
         self._variants = [type(target)(replace(setting, transform=variant)).script() for variant in variants]
-        self._ignored = {name.lower() for name in sides.options.ignore}
+        self._ignored = {to_lower(name) for name in sides.options.ignore}
         self._volatile: dict[str, set[str]] = {}  # the names of fields, by the lower-case name of their loadTo
         # The same for each document of the last `expected` that has some, by its id.
         self.volatile_by_id: dict[str, dict[str, set[str]]] = {}
@@ -109,7 +110,7 @@ class OutgoingComparison(Comparison):
         return self.database.holds(self.owner_of(snapshot, id) if is_possible_id(id) else "any")
 
     def is_ignored(self, id: str, load_name: str, field: str) -> bool:
-        return field.lower() in self._ignored or field in self.volatile_by_id.get(id, {}).get(load_name.lower(), ())
+        return to_lower(field) in self._ignored or field in self.volatile_by_id.get(id, {}).get(to_lower(load_name), ())
 
     def is_neighbours(self, collection: str) -> bool:
         """Return whether a collection is read by another script that loads to the same tables or collections."""
@@ -162,8 +163,10 @@ class OutgoingComparison(Comparison):
             for load, other in zip(loads, loads_of_variant, strict=True):
                 names = load.fields.keys() | other.fields.keys()
                 if volatile := {name for name in names if load.fields.get(name) != other.fields.get(name)}:
-                    self._volatile.setdefault(load.name.lower(), set()).update(volatile)
-                    self.volatile_by_id.setdefault(change.id, {}).setdefault(load.name.lower(), set()).update(volatile)
+                    self._volatile.setdefault(to_lower(load.name), set()).update(volatile)
+                    self.volatile_by_id.setdefault(change.id, {}).setdefault(to_lower(load.name), set()).update(
+                        volatile
+                    )
         return [entry for entry in entries if entry[0].id not in findings], findings
 
     # ---- the comparison

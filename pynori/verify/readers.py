@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 from pynori.etl.targets.dialects import Column, Dialect, MySql, PostgreSql, Relation, Sqlite
 from pynori.etl.targets.sql_catalogs import MySqlCatalog
+from pynori.letters import to_lower
 from pynori.sql.addresses import Kind, SqlAddress
 from pynori.sql.connections import quote_name, sql_errors
 
@@ -255,7 +256,7 @@ class SqliteReader(Reader, Sqlite):
     def has_triggers(self, relation: Relation) -> bool:
         name = self.catalog.layout(relation.quoted).name
         triggers = self._execute("SELECT tbl_name FROM sqlite_master WHERE type = 'trigger'", [])
-        return any(quote_name("sqlite", table).lower() == name.lower() for (table,) in triggers)
+        return any(to_lower(quote_name("sqlite", table)) == to_lower(name) for (table,) in triggers)
 
     def _distinct(self, column: Column) -> str:
         return f"{self._name(column)} COLLATE BINARY"

@@ -9,6 +9,7 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 
 from pynori import limits
+from pynori.letters import to_lower
 
 
 class Options(msgspec.Struct, rename="pascal", frozen=True, forbid_unknown_fields=True):
@@ -44,7 +45,7 @@ IN_CONFLICT = Finding(Kind.UNVERIFIED, "not compared", "the document is in confl
 
 def unverified(finding: Finding, reason: str) -> Finding:
     """Return the finding for a difference that cannot be confirmed."""
-    return Finding(Kind.UNVERIFIED, f"seems {finding.kind.lower()}: {finding.detail}", reason)
+    return Finding(Kind.UNVERIFIED, f"seems {to_lower(finding.kind)}: {finding.detail}", reason)
 
 
 def combined(findings: Sequence[Finding]) -> Finding:

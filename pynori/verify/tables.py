@@ -25,6 +25,7 @@ from pynori.etl.targets.base import Refused
 from pynori.etl.targets.dialects import Column, Relation
 from pynori.etl.targets.sql import Rows, SqlTarget, Table
 from pynori.etl.targets.sql_tables import Fields, TableChange, TargetTable
+from pynori.letters import to_lower
 from pynori.text.filters import lower
 from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
 from pynori.verify.readers import READERS, Group, Reader, Row
@@ -290,11 +291,11 @@ class TableComparison(OutgoingComparison):
         groups: dict[tuple[str | Column, ...], Group] = {}
         for id, row in zip(group.ids, group.rows, strict=True):
             kept = {name: value for name, value in row.items() if not self.is_ignored(id, table.name, name)}
-            volatile = {name.lower() for name in self.volatile_by_id.get(id, {}).get(table.name.lower(), ())}
+            volatile = {to_lower(name) for name in self.volatile_by_id.get(id, {}).get(to_lower(table.name), ())}
             defaults = {
                 column: default
                 for column, default in group.defaults.items()
-                if column.name.lower() not in volatile and not self.is_ignored(id, table.name, column.name)
+                if to_lower(column.name) not in volatile and not self.is_ignored(id, table.name, column.name)
             }
             kept_group = groups.setdefault((*kept, *defaults), Group([], [], defaults))
             kept_group.ids.append(id)

@@ -3,6 +3,7 @@
 import socket
 import ssl
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -16,6 +17,7 @@ from pynori.cli.main import Verbs
 from pynori.documents.series.times import time_of
 from pynori.documents.time_rules import ticks_of_due_date
 from pynori.errors import InvalidArgument
+from pynori.letters import has_newer_character, to_lower
 from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
 from pynori.text.filters import lower
@@ -81,6 +83,26 @@ def test_a_collection_has_the_ids_that_python_3_11_gives_it(collection, id):
 
 def test_an_id_names_the_collection_that_it_does_in_python_3_11():
     assert [collection_of_id(id) for id in ("\u0264x/1", "éa/1", "ßa/1")] == ["\u0264x", "Éa", "SSa"]
+    assert collection_of_id("\ua7cbx/1") is None
+
+
+def test_the_table_of_newer_characters_is_that_of_unicode_14():
+    newer = [character for character in map(chr, range(sys.maxunicode + 1)) if has_newer_character(character)]
+    assert len(newer) == 829_768
+    changed = [character for character in map(chr, range(0x20000)) if to_lower(character) != character]
+    assert len(changed) == 1_433
+    assert to_lower("A\u03a3\U00010d70") == "a\u03c2\U00010d70"
+    assert to_lower(b"A\xff") == b"a\xff"
+
+
+def test_rules_of_a_collection_with_a_newer_letter_are_those_of_every_version():
+    with pynori.open("mem://") as db:
+        collection = db.collection("\ua7cbone", unique=["e"])
+        collection.set_schema({"required": ["e"]})
+        collection.put({"e": 1})
+        assert "Unique/_one/e-bb86c0d3" in str(db.indexes())
+        with pytest.raises(pynori.errors.SchemaViolation):
+            collection.put({})
 
 
 def test_an_authority_without_a_key_usage_is_trusted(tmp_path):

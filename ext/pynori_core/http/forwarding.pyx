@@ -64,7 +64,9 @@ cdef class ForwarderBase:
             return None
         if request.stream is not None or len(request.body) > FORWARDED_BODY_BYTES_MAX:
             return None
-        shard_map = request.listener.sharded[request.database_name.lower()]
+        shard_map = request.listener.sharded.get(request.database_name.lower())
+        if shard_map is None:      # The name has a letter whose case the server's table lacks.
+            return None
         shard = shard_map.owners[bisect_right(shard_map.starts, self.bucket_of(id)) - 1]
         if shard is None or shard_map.is_disabled:
             return None

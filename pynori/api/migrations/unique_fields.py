@@ -19,6 +19,7 @@ from pynori.api.names import folded
 from pynori.api.unique_values import quick_value_of
 from pynori.documents.unique_rules import Path, UniqueRule
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -29,7 +30,7 @@ def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[Uniqu
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
         paths = tuple(sorted(moved.values()))  # as `unique=` declares them
         renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
-        if renamed.name.lower() == rule.name.lower() and set(paths) != set(rule.paths):
+        if to_lower(renamed.name) == to_lower(rule.name) and set(paths) != set(rule.paths):
             raise InvalidArgument(
                 f"the rule '{rule.name}' cannot follow a rename that changes only case, since index names ignore "
                 "that. Delete the index before the migration, and pass the new name to unique=."

@@ -28,6 +28,7 @@ from pynori.api.querying.rql import Clause, all_of, any_of
 from pynori.api.querying.spellings import search_clause
 from pynori.documents.unique_rules import csharp_access
 from pynori.errors import IndexDoesNotExist, InvalidArgument
+from pynori.letters import to_lower
 
 T = TypeVar("T")
 _RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
@@ -137,6 +138,6 @@ def _separate_words(text: str) -> str:
 def _validate_language(language: object) -> str:
     from pynori.text.stemmer import languages
 
-    if not isinstance(language, str) or language.lower() not in languages():
+    if not isinstance(language, str) or to_lower(language) not in languages():
         raise InvalidArgument(f"language must be one of {', '.join(sorted(languages()))}, got {language!r:.60}")
-    return language.lower()
+    return to_lower(language)

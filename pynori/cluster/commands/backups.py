@@ -18,6 +18,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.stored_json import as_list
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 
 SERVER_WIDE = "backups"  # a key of the table `cluster`
 LIST_NAME = "PeriodicBackups"  # the field of a record that holds the tasks
@@ -45,11 +46,11 @@ def put_server_wide(view: View, fields: Fields, index: int) -> str:
     """
     task = fields["task"]
     tasks = view.get("cluster", SERVER_WIDE) or []
-    by_name = {other["Name"].lower(): other for other in tasks}
+    by_name = {to_lower(other["Name"]): other for other in tasks}
     titles = itertools.chain([fields["title"]], (f"{fields['title']} #{number}" for number in itertools.count(2)))
-    name = str(task["Name"] or next(title for title in titles if title.lower() not in by_name))
-    earlier = next((other for other in tasks if other["TaskId"] == task["TaskId"]), by_name.get(name.lower()))
-    if by_name.get(name.lower(), earlier) is not earlier:
+    name = str(task["Name"] or next(title for title in titles if to_lower(title) not in by_name))
+    earlier = next((other for other in tasks if other["TaskId"] == task["TaskId"]), by_name.get(to_lower(name)))
+    if by_name.get(to_lower(name), earlier) is not earlier:
         raise InvalidArgument(f"a server-wide backup named '{name[:60]}' already exists")
     if earlier is None and len(tasks) >= limits.BACKUP_TASKS_MAX:
         raise LimitExceeded(
@@ -67,7 +68,7 @@ def put_server_wide(view: View, fields: Fields, index: int) -> str:
 def delete_server_wide(view: View, fields: Fields, index: int) -> None:
     """Delete a server-wide task and its copies, if it exists. fields: name."""
     tasks = view.get("cluster", SERVER_WIDE) or []
-    _store(view, [task for task in tasks if task["Name"].lower() != fields["name"].lower()], index)
+    _store(view, [task for task in tasks if to_lower(task["Name"]) != to_lower(fields["name"])], index)
 
 
 def with_server_wide(view: View, record: Record) -> Record:
@@ -81,7 +82,7 @@ def with_server_wide(view: View, record: Record) -> Record:
     tasks = [task.stored for task in listed if not task.is_server_wide]
     used_ids = {task.id for task in all_tasks(record)}
     for original in view.get("cluster", SERVER_WIDE) or ():
-        if name.lower() not in map(str.lower, original["ExcludedDatabases"] or ()):
+        if to_lower(name) not in map(to_lower, original["ExcludedDatabases"] or ()):
             id = copy_ids.get(original["TaskId"]) or next(
                 number for number in itertools.count(original["TaskId"]) if number not in used_ids
             )

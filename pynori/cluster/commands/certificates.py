@@ -17,6 +17,7 @@ from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.errors import Forbidden, InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 
 PREFIX = "certificate/"  # of a key; the identity follows
 CLUSTER_CLEARANCES = ("ClusterAdmin", "ClusterNode")
@@ -67,7 +68,9 @@ def forget_database(view: View, database: str, prefix: str) -> None:
     for key in view.keys("cluster", prefix):
         credential = view.get("cluster", key)
         rights = credential["rights"]
-        remaining = {name: access for name, access in rights["permissions"].items() if name.lower() != database.lower()}
+        remaining = {
+            name: access for name, access in rights["permissions"].items() if to_lower(name) != to_lower(database)
+        }
         if remaining != rights["permissions"]:
             view.put("cluster", key, {**credential, "rights": {**rights, "permissions": remaining}})
 

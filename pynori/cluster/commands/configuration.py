@@ -13,6 +13,7 @@ from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import find_name
 from pynori.errors import LimitExceeded
+from pynori.letters import to_lower
 
 KINDS = ("Analyzers", "Sorters")  # properties of the record; in lower case keys of the table `cluster`
 
@@ -54,13 +55,13 @@ def delete_definition(view: View, fields: Fields, index: int) -> bool:
 def _known(view: View, fields: Fields) -> Mapping[str, Any]:
     assert fields["kind"] in KINDS
     if fields["database"] is None:
-        found: Mapping[str, Any] = view.get("cluster", fields["kind"].lower()) or {}
+        found: Mapping[str, Any] = view.get("cluster", to_lower(fields["kind"])) or {}
         return found
     return view.record(fields["database"]).get(fields["kind"]) or {}
 
 
 def _store(view: View, fields: Fields, known: dict[str, Any], index: int) -> None:
     if fields["database"] is None:
-        view.put("cluster", fields["kind"].lower(), known)
+        view.put("cluster", to_lower(fields["kind"]), known)
     else:
         view.put_record({**view.record(fields["database"]), fields["kind"]: known}, index)

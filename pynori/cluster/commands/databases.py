@@ -34,6 +34,7 @@ from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances, values_id
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
+from pynori.letters import to_lower
 
 # ---------------------------------------------------------------- create
 
@@ -42,9 +43,9 @@ def create_alone(view: View, fields: Fields, index: int) -> None:
     """Create a database with one instance (version 1). fields: record, complete except for its topology's stamp."""
     record = new_record(view, fields)
     view.put_record(with_stamped(record, Topology.of_record(record), index), index)
-    view.put("creating", record["DatabaseName"].lower(), True)
+    view.put("creating", to_lower(record["DatabaseName"]), True)
     # Any deletion of an earlier database of this name has finished. Its note must not apply to the new one.
-    view.delete("deleting", record["DatabaseName"].lower())
+    view.delete("deleting", to_lower(record["DatabaseName"]))
 
 
 def create(view: View, fields: Fields, index: int) -> None:
@@ -63,7 +64,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
     kept_files.forget(view, record["DatabaseName"], members)
     view.put_record(with_stamped(record, placed, index), index)
-    view.put("creating", record["DatabaseName"].lower(), {"nodes": members})
+    view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})
 
 
 def create_strong(view: View, fields: Fields, index: int) -> None:
@@ -84,7 +85,7 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
 def new_record(view: View, fields: Fields) -> Record:
     """Return the record in a command's fields. Raises AlreadyExists, LimitExceeded or OperationFailed."""
     record: Record = fields["record"]
-    if view.get("records", record["DatabaseName"].lower()) is not None or view.groups(record["DatabaseName"]):
+    if view.get("records", to_lower(record["DatabaseName"])) is not None or view.groups(record["DatabaseName"]):
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
     strong_groups.refuse_reserved_name(view, record["DatabaseName"])
     if len(view.keys("records")) >= limits.DATABASES_MAX:
@@ -173,13 +174,13 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 
 def delete_alone(view: View, fields: Fields, index: int) -> bool:
     """Delete a database (version 1), and return whether it existed. fields: name; hard, to remove the files too."""
-    record = view.get("records", fields["name"].lower())
+    record = view.get("records", to_lower(fields["name"]))
     if record is None:
         return False
     _forget_database(view, record)
     if fields["hard"]:
         note = {"name": record["DatabaseName"], "nodes": instances(record)}
-        view.put("deleting", record["DatabaseName"].lower(), note)
+        view.put("deleting", to_lower(record["DatabaseName"]), note)
     return True
 
 
@@ -189,7 +190,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
     keeps_permissions and notes_kept_files, which may be missing.
     """
-    record = view.get("records", fields["name"].lower())
+    record = view.get("records", to_lower(fields["name"]))
     if record is None:
         return False
     all_nodes = instances(record)
@@ -231,7 +232,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
     """Remove a group from the state. What the shards of a database share is removed with the last of them."""
-    key = record["DatabaseName"].lower()
+    key = to_lower(record["DatabaseName"])
     view.delete("records", key)
     view.delete("creating", key)
     strong_groups.end_sequence(view, record)

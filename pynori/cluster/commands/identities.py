@@ -6,6 +6,7 @@ from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.sharding import plain_name
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 
 
 def take(view: View, fields: Fields, index: int) -> int:
@@ -37,12 +38,12 @@ def seed(view: View, fields: Fields, index: int) -> int:
 def _key(view: View, fields: Fields) -> str:
     """Return an identity's key in the table `identities`. Raise DatabaseDoesNotExist if its database is missing."""
     view.record(fields["database"])
-    return f"{plain_name(fields['database']).lower()}/{_spelling(fields['name'])}"
+    return f"{to_lower(plain_name(fields['database']))}/{_spelling(fields['name'])}"
 
 
 def _spelling(name: str) -> str:
     """Normalize an identity's name to lower case with a final "|", so that "users" and "Users|" are the same."""
-    plain = name.removesuffix("|").lower()
+    plain = to_lower(name.removesuffix("|"))
     if not plain or len(plain.encode("utf-8")) > limits.IDENTITY_NAME_SIZE_BYTES_MAX:
         raise InvalidArgument(
             f"an identity name must have 1 to {limits.IDENTITY_NAME_SIZE_BYTES_MAX} bytes "

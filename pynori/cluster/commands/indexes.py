@@ -28,6 +28,7 @@ from pynori.errors import (
     NotSupportedInSharding,
     OperationFailed,
 )
+from pynori.letters import to_lower
 
 # Fields of a definition that change in place; by the property names of the record.
 PLAIN_FIELDS = ("LockMode", "Priority", "State")
@@ -207,7 +208,7 @@ def _check_output(record: Mapping[str, Any], name: str, definition: Mapping[str,
         return
     for other, other_definition in record["Indexes"].items():
         other_collection = other_definition["OutputReduceToCollection"]
-        if other != name and other_collection is not None and other_collection.lower() == collection.lower():
+        if other != name and other_collection is not None and to_lower(other_collection) == to_lower(collection):
             raise OperationFailed(
                 f"index '{name}' cannot write its results to collection '{collection}': index '{other}' already does"
             )

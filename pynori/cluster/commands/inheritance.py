@@ -23,6 +23,7 @@ from pynori.cluster.model.lineage import common_vector
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.model.task_definitions import TaskDefinition, tasks_in_list
+from pynori.letters import to_lower
 
 STATUSES = "task_statuses"  # a table
 Progress = Mapping[str, Any]  # of one script of an ETL task: `Progress` of `server/tasks/etl/pipeline.py`
@@ -34,26 +35,26 @@ def inherit_positions(
 ) -> None:
     """Give a target the subscriptions of its sources, and the statuses with these ids of ETL tasks and CDC sinks."""
     _inherit_subscriptions(view, sources, target)
-    statuses = dict(view.get(STATUSES, target.name.lower()) or {})
+    statuses = dict(view.get(STATUSES, to_lower(target.name)) or {})
     for source in sources:
         if source.is_first and target.is_first:
-            stored = view.get(STATUSES, source.name.lower()) or {}
+            stored = view.get(STATUSES, to_lower(source.name)) or {}
             statuses |= {id: stored[id] for id in sink_ids if id in stored}
     for id in task_ids:
-        by_source = [(view.get(STATUSES, source.name.lower()) or {}).get(id, {}) for source in sources]
+        by_source = [(view.get(STATUSES, to_lower(source.name)) or {}).get(id, {}) for source in sources]
         for script in sorted({script for status in by_source for script in status}):
             progress = _combined([status.get(script, {}) for status in by_source], sources, target)
             statuses[id] = {**statuses.get(id, {}), script: progress}
     if statuses:
-        view.put(STATUSES, target.name.lower(), statuses)
+        view.put(STATUSES, to_lower(target.name), statuses)
 
 
 def pass_backup_statuses(view: View, old_name: str, new_name: str) -> None:
     """Give the statuses of a database's backups to the group that is its first shard from now on."""
     ids = {"0", *(str(task.id) for task in backup_tasks(view.record(new_name)))}  # 0 is for one-time backups
-    passed = {id: status for id, status in (view.get(STATUSES, old_name.lower()) or {}).items() if id in ids}
+    passed = {id: status for id, status in (view.get(STATUSES, to_lower(old_name)) or {}).items() if id in ids}
     if passed and new_name != old_name:
-        view.put(STATUSES, new_name.lower(), {**(view.get(STATUSES, new_name.lower()) or {}), **passed})
+        view.put(STATUSES, to_lower(new_name), {**(view.get(STATUSES, to_lower(new_name)) or {}), **passed})
 
 
 def etl_tasks_of(record: Record, list_names: Sequence[str] = _ETL_LISTS) -> list[TaskDefinition]:
@@ -120,16 +121,16 @@ def follow_late_batch(view: View, record: Record, task_id: str, status: Mapping[
     That batch may have overwritten newer versions that a successor had sent already, so they are sent again.
     """
     retired = Shard.of(record)
-    before = (view.get(STATUSES, retired.name.lower()) or {}).get(task_id, {})
+    before = (view.get(STATUSES, to_lower(retired.name)) or {}).get(task_id, {})
     late = {script: progress for script, progress in status.items() if progress != before.get(script)}
     for successor in ShardMap(view.groups(retired.name)).shards:
         if not sharding.intersection(successor.buckets, retired.buckets):
             continue
-        statuses = view.get(STATUSES, successor.name.lower()) or {}
+        statuses = view.get(STATUSES, to_lower(successor.name)) or {}
         scripts = dict(statuses.get(task_id, {}))
         for script, progress in late.items():
             scripts[script] = _set_back(scripts.get(script), successor, progress, retired)
-        view.put(STATUSES, successor.name.lower(), {**statuses, task_id: scripts})
+        view.put(STATUSES, to_lower(successor.name), {**statuses, task_id: scripts})
 
 
 def _set_back(own: Progress | None, successor: Shard, late: Progress, retired: Shard) -> Progress:

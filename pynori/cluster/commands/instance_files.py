@@ -15,6 +15,7 @@ from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.model.strong import is_strong
+from pynori.letters import to_lower
 
 
 def unmade(note: Any, record: Mapping[str, Any]) -> list[str]:
@@ -43,24 +44,24 @@ def folder_of(note: Mapping[str, Any], tag: str) -> str:
 
 def database_made(view: View, fields: Fields, index: int) -> None:
     """Record that the files of a new database with one instance exist (version 1). fields: name."""
-    view.delete("creating", fields["name"].lower())
+    view.delete("creating", to_lower(fields["name"]))
 
 
 def instance_made(view: View, fields: Fields, index: int) -> None:
     """Record that a node has created the files of its new instance. fields: name, group, node."""
-    record = view.get("records", fields["name"].lower())
+    record = view.get("records", to_lower(fields["name"]))
     if record is not None and group_id(record) == fields["group"]:
         forget_unmade(view, record, [fields["node"]])
 
 
 def database_removed(view: View, fields: Fields, index: int) -> None:
     """Record that the files of a deleted database with one instance are gone (version 1). fields: name."""
-    view.delete("deleting", fields["name"].lower())
+    view.delete("deleting", to_lower(fields["name"]))
 
 
 def instance_removed(view: View, fields: Fields, index: int) -> None:
     """Record that a node has removed the files of an instance. fields: name, node, deletion (its raft index)."""
-    key = fields["name"].lower()
+    key = to_lower(fields["name"])
     if unremoved(view.get("deleting", key)).get(fields["node"]) == fields["deletion"]:
         _forget_unremoved(view, key, fields["node"])
 
@@ -70,13 +71,13 @@ def instance_removed(view: View, fields: Fields, index: int) -> None:
 
 def note_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Add nodes to those that have to create files for a database."""
-    key = record["DatabaseName"].lower()
+    key = to_lower(record["DatabaseName"])
     view.put("creating", key, {"nodes": [*unmade(view.get("creating", key), record), *nodes]})
 
 
 def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Remove nodes from those that have to create files for a database."""
-    key = record["DatabaseName"].lower()
+    key = to_lower(record["DatabaseName"])
     remaining = [tag for tag in unmade(view.get("creating", key), record) if tag not in nodes]
     if remaining:
         view.put("creating", key, {"nodes": remaining})
@@ -91,7 +92,7 @@ def note_unremoved(
 
     A node that has a change vector in `covered` removes its files only if they hold no write beyond that vector.
     """
-    key = record["DatabaseName"].lower()
+    key = to_lower(record["DatabaseName"])
     note = view.get("deleting", key) or {"name": record["DatabaseName"]}
     deletions = dict.fromkeys(nodes, index)
     other_vectors = {tag: vector for tag, vector in note.get("covered", {}).items() if tag not in deletions}

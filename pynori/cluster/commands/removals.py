@@ -16,6 +16,7 @@ from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, instances
 from pynori.errors import OperationFailed, RaftConcurrency
+from pynori.letters import to_lower
 
 
 def remove_instance(view: View, fields: Fields, index: int) -> None:
@@ -56,7 +57,7 @@ def delete_database(view: View, fields: Fields, index: int) -> bool:
     fields: as for `databases.delete`; expected_index, the stamp of the topology that had exactly those nodes. Raises
     RaftConcurrency if the topology has changed since.
     """
-    record = view.get("records", fields["name"].lower())
+    record = view.get("records", to_lower(fields["name"]))
     if record is not None and Topology.of_record(record).stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since its nodes were read")
     levels.note_level(view, Feature.GUARDED_REMOVALS)

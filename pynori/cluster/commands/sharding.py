@@ -29,6 +29,7 @@ from pynori.cluster.model.records import RESTORING_ON, Record, group_id, instanc
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 
 
@@ -191,7 +192,7 @@ def release(view: View, fields: Fields, index: int) -> None:
     fields: name, group, node and instance_id, which identify it; covered, a change vector that its successors have. Its
     files are removed only if they hold nothing beyond that. It is None for a strong group, whose files always go.
     """
-    record = view.get("records", fields["name"].lower())
+    record = view.get("records", to_lower(fields["name"]))
     if record is None or group_id(record) != fields["group"] or fields["node"] not in instances(record):
         return
     if sharding.state_of(record) is not State.RETIRED:
@@ -255,7 +256,7 @@ def _note_kept(
         for shard in shards
         if shard.number != ORIGINAL
     ]
-    key = KEPT_SHARDS + settings["Name"].lower()
+    key = KEPT_SHARDS + to_lower(settings["Name"])
     kept = {"NextNumber": settings["NextNumber"], "Shards": described, "LastResharding": settings["LastResharding"]}
     view.put("cluster", key, kept)
 
@@ -263,7 +264,7 @@ def _note_kept(
 def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[str, Any]:
     """Return the `ShardedDatabase` field for a newly sharded database. It skips the numbers of kept folders."""
     name = record["DatabaseName"]
-    kept = view.get("cluster", KEPT_SHARDS + name.lower())
+    kept = view.get("cluster", KEPT_SHARDS + to_lower(name))
     next_number = max(least_number, kept["NextNumber"] if kept else 0)
     return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
 
@@ -304,7 +305,7 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
         shard_field["Lineage"] = group["Lineage"]
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: shard_field}
     view.put_record(databases.with_stamped(record, topology, index), index)
-    view.put("creating", name.lower(), {"nodes": nodes})
+    view.put("creating", to_lower(name), {"nodes": nodes})
     if group.get("IsStrong"):
         strong_groups.begin_sequence(view, view.record(name), (), index)
 

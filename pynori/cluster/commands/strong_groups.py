@@ -22,6 +22,7 @@ from pynori.cluster.model import database_topology, sharding, strong, timeline, 
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.errors import LimitExceeded, OperationFailed, RaftConcurrency
+from pynori.letters import to_lower
 
 
 def begin_sequence(view: View, record: Record, sources: Sequence[str], index: int) -> None:
@@ -47,7 +48,7 @@ def _with_fixed_order(record: Record, index: int) -> Record:
 def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[str], index: int) -> None:
     group = {
         **view.get("cluster", strong.group_key(number)),
-        "database": record["DatabaseName"].lower(),
+        "database": to_lower(record["DatabaseName"]),
         "epoch": index,
     }
     view.put("cluster", strong.group_key(number), group)

@@ -26,6 +26,7 @@ from pynori.cluster.model.lineage import entries_of as vector_entries
 from pynori.cluster.model.records import group_id
 from pynori.cluster.model.sharding import Shard, ShardMap, State
 from pynori.errors import AlreadyExists, DatabaseDoesNotExist, LimitExceeded, RaftConcurrency, SubscriptionDoesNotExist
+from pynori.letters import to_lower
 
 TABLE = "subscriptions"
 RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the configuration of a folder
@@ -45,7 +46,7 @@ _VERSIONED = (
 
 
 def key_of(database: str, name: str) -> str:
-    return f"{database.lower()}/{name.lower()}"
+    return f"{to_lower(database)}/{to_lower(name)}"
 
 
 def entries_of(view: View, database: str) -> list[Entry]:

@@ -11,6 +11,7 @@ from pynori.cluster.model.records import group_id
 from pynori.cluster.model.sharding import State, state_of
 from pynori.cluster.model.task_definitions import FIRST_ID as FIRST_ID
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
+from pynori.letters import to_lower
 
 STATUSES = inheritance.STATUSES  # a table
 ONE_TIME = 0  # in the place of a task's id: the last backup by hand
@@ -26,7 +27,7 @@ def put(view: View, fields: Fields, index: int) -> None:
 
     fields: name and group of the database; task, the id of the status; status.
     """
-    key = fields["name"].lower()
+    key = to_lower(fields["name"])
     record = view.get("records", key)
     if record is not None and group_id(record) == fields["group"]:
         etl_ids = (task.status_id for task in inheritance.etl_tasks_of(record))

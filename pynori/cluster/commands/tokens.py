@@ -11,6 +11,7 @@ from pynori.cluster.commands.certificates import check_clearance
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.errors import AlreadyExists, LimitExceeded
+from pynori.letters import to_lower
 
 PREFIX = "token/"  # of a key; the token's id follows
 USED_KEY = "tokens_used"  # true from the first token on
@@ -24,8 +25,8 @@ def create(view: View, fields: Fields, index: int) -> None:
     if len(keys) >= limits.TOKENS_MAX:
         raise LimitExceeded(f"a cluster can have at most {limits.TOKENS_MAX} tokens (TOKENS_MAX)")
     name = token["rights"]["name"]
-    names = {view.get("cluster", key)["rights"]["name"].lower() for key in keys}
-    if name.lower() in names or PREFIX + token["id"] in keys:
+    names = {to_lower(view.get("cluster", key)["rights"]["name"]) for key in keys}
+    if to_lower(name) in names or PREFIX + token["id"] in keys:
         raise AlreadyExists(f"a token named '{name}' exists already. Revoke it, or choose another name.")
     levels.note_level(view, Feature.TOKENS)
     view.put("cluster", USED_KEY, True)

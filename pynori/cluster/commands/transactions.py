@@ -37,6 +37,7 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import Shard, ShardMap, State, is_shard
 from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.errors import ClusterTransactionConcurrency, ConsistencyChanged, RaftConcurrency, ShardMoved
+from pynori.letters import to_lower
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
@@ -61,7 +62,7 @@ def transact_on_bases(view: View, fields: Fields, index: int) -> None:
 
 
 def _check_basis(view: View, basis: Basis) -> None:
-    record = view.get("records", basis.database.lower())
+    record = view.get("records", to_lower(basis.database))
     if record is None or group_id(record) != basis.group or basis.node not in instances(record):
         raise RaftConcurrency(f"the instance of '{basis.database}' on node {basis.node} has been removed")
     if is_shard(record) and (shard := Shard.of(record)).state is not State.SERVING:
@@ -183,7 +184,7 @@ def _guard(view: View, record: Record, fields: Fields, index: int) -> None:
         if each["document"] is None:
             compare_exchange.remove(view, place)
         else:
-            id = each["id"].lower() if fields["ticks"] else each["id"]
+            id = to_lower(each["id"]) if fields["ticks"] else each["id"]
             value = msgspec.json.encode({"Object": {"Id": each["id"]}})
             compare_exchange.store(view, place, StoredValue(index, GUARD_PREFIX + id, value, 0))
 

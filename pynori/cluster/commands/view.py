@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record
 from pynori.errors import DatabaseDoesNotExist
+from pynori.letters import to_lower
 
 Fields = Mapping[str, Any]  # of a command
 _READ_VALUES_KEPT = 16  # enough for a usual transaction; a value may be large
@@ -117,7 +118,7 @@ class View:
 
     def record(self, database: str) -> Record:
         """Return a database's record, which the caller must not change. Raises: DatabaseDoesNotExist."""
-        record: Record | None = self.get("records", database.lower())
+        record: Record | None = self.get("records", to_lower(database))
         if record is None:
             raise DatabaseDoesNotExist(database)
         return record
@@ -127,7 +128,7 @@ class View:
 
         If it is a shard's, changes of the fields that all shards share are copied to the other shards' records.
         """
-        key = record["DatabaseName"].lower()
+        key = to_lower(record["DatabaseName"])
         before = self.get("records", key)
         self.put("records", key, {**record, "Etag": index})
         if before is None:
@@ -138,7 +139,7 @@ class View:
         if shared != sharding.shared_fields(before):
             for group in self.groups(key):
                 self.put(
-                    "records", group["DatabaseName"].lower(), {**shared, **sharding.own_fields(group), "Etag": index}
+                    "records", to_lower(group["DatabaseName"]), {**shared, **sharding.own_fields(group), "Etag": index}
                 )
 
     def _forget_kept_shards(self, database: str) -> None:
@@ -149,7 +150,7 @@ class View:
 
     def groups(self, name: str) -> list[Record]:
         """Return the records of all groups of the sharded database to which a name belongs; none if it is unsharded."""
-        database = sharding.plain_name(name).lower()
+        database = to_lower(sharding.plain_name(name))
         keys = [database, *sorted(self.keys("records", database + sharding.SEPARATOR))]
         records = (self.get("records", key) for key in keys)
         return [record for record in records if record is not None and sharding.is_shard(record)]

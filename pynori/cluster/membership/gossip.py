@@ -30,6 +30,7 @@ from pynori.cluster.membership.swim_types import (
     SwimMessage,
     SwimOptions,
 )
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
@@ -245,6 +246,6 @@ class Gossip:
         elif before is Liveness.FAILED:
             log.info("gossip", f"node {tag} is back")
         else:
-            log.debug("gossip", f"node {tag} is {member.state.name.lower()} according to {accusers or 'itself'}")
+            log.debug("gossip", f"node {tag} is {to_lower(member.state.name)} according to {accusers or 'itself'}")
         if member.state is Liveness.ALIVE and self._transport is not None:
             self._transport.hurry(member.id)

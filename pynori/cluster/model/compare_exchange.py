@@ -31,6 +31,7 @@ from pynori_core.documents import merge_vectors
 from pynori import limits
 from pynori.cluster.model.records import group_id, values_id
 from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
+from pynori.letters import to_lower
 
 GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
@@ -161,7 +162,7 @@ def check_key(key: str) -> str:
 
 def value_place(record: Mapping[str, Any], key: str) -> str:
     """Return the key in the table VALUES for a database's compare-exchange key."""
-    return f"{values_id(record)}/{key.lower()}"
+    return f"{values_id(record)}/{to_lower(key)}"
 
 
 def group_of(place: str) -> str:

@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, InvalidName
+from pynori.letters import to_lower
 
 Record = dict[str, Any]
 
@@ -161,8 +162,8 @@ def find_name(table: Mapping[str, Any], name: str) -> str | None:
     """Return the key of `table` that matches `name` case-insensitively, or None."""
     if name in table:
         return name
-    lowered = name.lower()
-    return next((each for each in table if each.lower() == lowered), None)
+    lowered = to_lower(name)
+    return next((each for each in table if to_lower(each) == lowered), None)
 
 
 def complete(record: Mapping[str, Any]) -> Record:

@@ -26,6 +26,7 @@ from pynori_core.documents import id_bucket
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, ShardUnavailable
+from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.sharding.buckets import BUCKET_COUNT as BUCKET_COUNT
 from pynori.runtime.sharding.buckets import Buckets as Buckets
@@ -261,7 +262,7 @@ class ShardMap:
 
     def group(self, name: str) -> Shard | None:
         """Return the group of a name, in any state."""
-        return next((group for group in self.groups if group.name.lower() == name.lower()), None)
+        return next((group for group in self.groups if to_lower(group.name) == to_lower(name)), None)
 
     def nodes(self) -> list[str]:
         """Return the nodes to which clients are sent. Those on which a shard prefers its instance come first."""

@@ -15,6 +15,7 @@ from typing import Any, Final
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, OperationFailed
+from pynori.letters import to_lower
 
 SETTING: Final = "Replication.Consistency"
 STRONG: Final = "Strong"
@@ -153,7 +154,7 @@ def group_key(number: int) -> str:
 
 
 def reservation_key(name: str) -> str:
-    return RESERVED + name.lower()
+    return RESERVED + to_lower(name)
 
 
 def staying_instances(group: Topology) -> list[str]:

@@ -29,6 +29,7 @@ from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.cluster.recovery.power_cuts import PowerCut
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
@@ -105,7 +106,7 @@ class StateRecovery:
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""
-        return self.only_voter.refusal or self.conversions.refusal(name.lower())
+        return self.only_voter.refusal or self.conversions.refusal(to_lower(name))
 
     @property
     def is_older_than_cluster(self) -> bool:

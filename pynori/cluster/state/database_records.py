@@ -17,6 +17,7 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
+from pynori.letters import to_lower
 from pynori.runtime.system.rand import Rand, base64_id
 
 
@@ -59,11 +60,11 @@ class DatabaseRecords:
     def names(self) -> list[str]:
         """Names of all databases as they were first spelt, in order."""
         spellings = (str(record["DatabaseName"]) for record in self._replica.tables["records"].values())
-        return sorted(spellings, key=str.lower)
+        return sorted(spellings, key=to_lower)
 
     def has(self, name: str) -> bool:
         """Whether there is such a database."""
-        return name.lower() in self._replica.tables["records"]
+        return to_lower(name) in self._replica.tables["records"]
 
     def get(self, name: str) -> Record | None:
         """The complete record, a copy that the caller may change; None when there is no such database."""
@@ -86,9 +87,9 @@ class DatabaseRecords:
     def topology(self, name: str) -> Topology:
         """Return the topology of a database. It is read once for each change, so requests may ask for it."""
         record = self._replica.record(name)
-        cached = self._topologies.get(name.lower())
+        cached = self._topologies.get(to_lower(name))
         if cached is None or not cached.is_read_from(record):
-            cached = self._topologies[name.lower()] = Topology.of_record(record)
+            cached = self._topologies[to_lower(name)] = Topology.of_record(record)
             self._forget_deleted()
         return cached
 
@@ -113,7 +114,7 @@ class DatabaseRecords:
     def voters(self, name: str) -> strong.Voters | None:
         """Return the voters of a strong database, or None if no strong database has this name."""
         tables = self._replica.tables
-        return strong.voters_of(tables["records"].get(name.lower(), {}), tables["cluster"])
+        return strong.voters_of(tables["records"].get(to_lower(name), {}), tables["cluster"])
 
     def topologies(self) -> dict[str, Topology]:
         """The topologies of all groups that are neither disabled nor retired, by lower-case name; not to be changed."""
@@ -163,7 +164,7 @@ class DatabaseRecords:
 
         After a concurrent update, `change` is called again on a newer copy. If it raises, nothing is changed.
         """
-        async with self._turns.setdefault(name.lower(), asyncio.Lock()):
+        async with self._turns.setdefault(to_lower(name), asyncio.Lock()):
             for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
                 record = records.complete(self._replica.record(name))
                 expected_index = record["Etag"]

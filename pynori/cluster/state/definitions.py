@@ -9,6 +9,7 @@ from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, find_corrections
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state.replica import Replica
+from pynori.letters import to_lower
 
 
 class Definitions:
@@ -47,10 +48,10 @@ class Definitions:
 
         Its own hide server-wide ones of the same name. If `db` is None, only the server-wide ones are returned.
         """
-        by_name: dict[str, Any] = dict(self._replica.tables["cluster"].get(kind.lower()) or {})
+        by_name: dict[str, Any] = dict(self._replica.tables["cluster"].get(to_lower(kind)) or {})
         of_database = {} if db is None else self._replica.record(db).get(kind) or {}
         for name, definition in of_database.items():
-            hidden_name = next((other for other in by_name if other.lower() == name.lower()), None)
+            hidden_name = next((other for other in by_name if to_lower(other) == to_lower(name)), None)
             if hidden_name is not None:
                 del by_name[hidden_name]
             by_name[name] = definition

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pynori.cluster.commands import requests
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state.replica import Replica
+from pynori.letters import to_lower
 
 
 class Identities:
@@ -34,7 +35,7 @@ class Identities:
 
     def last(self, db: str) -> dict[str, int]:
         """Return the last value of each identity of a database, by its name with a final "|": {"users|": 3}."""
-        prefix = plain_name(db).lower() + "/"
+        prefix = to_lower(plain_name(db)) + "/"
         return {
             key.removeprefix(prefix): int(value)
             for key, value in self._replica.tables["identities"].items()

@@ -9,6 +9,7 @@ from pynori.cluster.commands import instance_files, kept_files
 from pynori.cluster.model import records
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state.replica import Replica
+from pynori.letters import to_lower
 
 
 class InstanceFiles:
@@ -21,7 +22,7 @@ class InstanceFiles:
 
     def unmade_on(self, name: str) -> list[str]:
         """The nodes that have not made the files of their new instance of a database yet."""
-        note = self._replica.tables["creating"].get(name.lower())
+        note = self._replica.tables["creating"].get(to_lower(name))
         return [] if note is None else instance_files.unmade(note, self._replica.record(name))
 
     def is_unmade(self, name: str) -> bool:
@@ -38,20 +39,20 @@ class InstanceFiles:
 
     def deletions(self, name: str) -> dict[str, int]:
         """The nodes that have still to remove files of a deleted instance, each with the raft index of the deletion."""
-        return instance_files.unremoved(self._replica.tables["deleting"].get(name.lower()))
+        return instance_files.unremoved(self._replica.tables["deleting"].get(to_lower(name)))
 
     def deleted_here(self, name: str) -> str | None:
         """Return a database's name in its own spelling if this node still has to remove its files, or None."""
         if self._replica.node_tag not in self.deletions(name):
             return None
-        return instance_files.folder_of(self._replica.tables["deleting"][name.lower()], self._replica.node_tag)
+        return instance_files.folder_of(self._replica.tables["deleting"][to_lower(name)], self._replica.node_tag)
 
     def covered(self, name: str) -> str | None:
         """Return the change vector that other instances have of the one that was deleted here.
 
         The files must be kept if they hold anything beyond it. None means that they are removed in any case.
         """
-        note = self._replica.tables["deleting"].get(name.lower()) or {}
+        note = self._replica.tables["deleting"].get(to_lower(name)) or {}
         found: str | None = note.get("covered", {}).get(self._replica.node_tag)
         return found
 
@@ -74,11 +75,11 @@ class InstanceFiles:
         tables = self._replica.tables
         tags: set[str] = set()
         for key, note in tables["deleting"].items():
-            if plain_name(key) == name.lower():
+            if plain_name(key) == to_lower(name):
                 deletions = instance_files.unremoved(note)
                 tags.update(tag for tag, index in deletions.items() if index != note.get("strong"))
         for key, deletions in tables["cluster"].items():
-            if key.lower() == kept_files.PREFIX + name.lower():
+            if to_lower(key) == kept_files.PREFIX + to_lower(name):
                 tags.update(deletions)
         return tags
 

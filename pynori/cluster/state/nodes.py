@@ -26,6 +26,7 @@ from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.questions import ask_node, lacks_operation, serve_question
 from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.runtime.reporting import log
@@ -126,7 +127,7 @@ class Nodes:
             lambda: topology.nodes(state.topology).get(tag, {}).get("id") == node_id,
             check,
         )
-        log.info("cluster", f"node {tag} at {url} has joined as {role.lower()}")
+        log.info("cluster", f"node {tag} at {url} has joined as {to_lower(role)}")
         return tag
 
     async def _level_at(self, url: str) -> int:

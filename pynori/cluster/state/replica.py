@@ -14,6 +14,7 @@ from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import Store, Tables
 from pynori.cluster.model import records, topology
 from pynori.errors import DatabaseDoesNotExist, OutcomeNotKnown, RaftConcurrency, RequestTimeout
+from pynori.letters import to_lower
 
 FIRST_TAG = "A"
 PASSIVE_TAG = "?"
@@ -140,7 +141,7 @@ class Replica:
 
     def record(self, database: str) -> records.Record:
         """The stored record of a database, shared: not to be changed. Raises: DatabaseDoesNotExist."""
-        record: records.Record | None = self.tables["records"].get(database.lower())
+        record: records.Record | None = self.tables["records"].get(to_lower(database))
         if record is None:
             raise DatabaseDoesNotExist(database)
         return record

@@ -15,6 +15,7 @@ from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
+from pynori.letters import to_lower
 
 EMPTIED = "EmptiedNodes"  # in `ShardedDatabase`: the raft ids of the nodes that an operator has emptied
 
@@ -54,20 +55,20 @@ class ShardedDatabases:
 
     def get(self, name: str) -> ShardMap | None:
         """Return the map of the sharded database with this plain name. The name of a shard gives None."""
-        return None if sharding.SEPARATOR in name else self.maps.get(name.lower())
+        return None if sharding.SEPARATOR in name else self.maps.get(to_lower(name))
 
     def find(self, name: str) -> ShardMap:
         """Return the map of a database that a request names. Raises NamedDatabaseDoesNotExist, OperationFailed."""
         if (shard_map := self.get(name)) is not None:
             return shard_map
-        if name.lower() in self._replica.tables["records"]:
+        if to_lower(name) in self._replica.tables["records"]:
             raise OperationFailed(f"database '{name}' is not sharded")
         raise NamedDatabaseDoesNotExist(name)
 
     def last_resharding(self, name: str) -> Mapping[str, Any] | None:
         """Return the last resharding of a database that has ended, which may be a conversion that was cancelled."""
         shard_map = self.get(name)
-        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + name.lower(), {})
+        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + to_lower(name), {})
         return (kept if shard_map is None else shard_map.settings).get("LastResharding")
 
     def all(self) -> list[ShardMap]:
@@ -112,13 +113,13 @@ class ShardedDatabases:
 
     def kept_shards(self, name: str) -> list[dict[str, Any]]:
         """Return the shards of the last database of a name, if its deletion has kept the files."""
-        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + name.lower())
+        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + to_lower(name))
         return list(kept["Shards"]) if kept else []
 
     def open_nodes(self, name: str) -> list[str]:
         """Return the nodes that may get further instances of a database's shards."""
         cluster_topology = self._replica.topology
-        shard_map = self.maps.get(name.lower())
+        shard_map = self.maps.get(to_lower(name))
         drained = topology.drained(cluster_topology)
         emptied = () if shard_map is None else shard_map.settings.get(EMPTIED, ())
         return [

@@ -11,6 +11,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.series.reads import ALL, Series, series_of
 from pynori.documents.series.times import MILLISECONDS, MONTHS, Period, Range
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, LOOP_EXTENSIONS_MAX, SERIES_RESULTS_MAX
 from pynori.text.filters import lower
 
@@ -35,7 +36,7 @@ class Include(msgspec.Struct, frozen=True):
         count = int(text)
         if unit is None:
             return cls(name, count)
-        if (unit_name := str(unit).lower()) not in MILLISECONDS | MONTHS:
+        if (unit_name := to_lower(str(unit))) not in MILLISECONDS | MONTHS:
             raise InvalidArgument(
                 f"the include of time series '{name}' needs a unit like seconds, days or months, got {str(unit)[:40]!r}"
             )

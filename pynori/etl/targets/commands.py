@@ -30,6 +30,7 @@ from pynori.etl.definitions import Transform
 from pynori.etl.script import Load, Script
 from pynori.etl.source import Change, Extension
 from pynori.etl.targets.base import METADATA, own_metadata
+from pynori.letters import to_lower
 
 Command = dict[str, Any]  # "content" is the Content of an attachment, and is not sent as a field
 _DELETION: Final = 1  # the operation code that marks a deletion in the name of a SERIES row, where `start` holds it
@@ -47,7 +48,7 @@ class Commands:
         # The collections to which the script loads. If there are none, as without a script or with only behavior
         # functions, documents are copied as they are.
         self._loaded = {key_of(name): name for name in transform.loaded()}
-        self._behaviors = {name.lower(): name for name in transform.behaviors()}
+        self._behaviors = {to_lower(name): name for name in transform.behaviors()}
         self.has_delete_behavior = any(name.startswith("deletedocuments") for name in self._behaviors)
         # Whether the script adds extensions itself. Then a change of one sends the whole document again.
         self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")
@@ -135,12 +136,12 @@ class Commands:
         """
         name = self._loaded[key_of(name)]
         postfix = self._transform.id_postfix
-        shown = name.lower() if sum(map(str.isupper, name)) <= 1 else name
+        shown = to_lower(name) if sum(map(str.isupper, name)) <= 1 else name
         return f"{change.id}/{shown}/{postfix.rstrip('/') + '/' if postfix else ''}"
 
     def may_delete(self, snapshot: DocumentSnapshot, change: Change, is_deleted: bool) -> bool:
         """Ask the script's behavior function whether to delete at the target. is_deleted: the document is gone."""
-        if name := self._behaviors.get(f"deletedocumentsof{change.collection.lower()}behavior"):
+        if name := self._behaviors.get(f"deletedocumentsof{to_lower(change.collection)}behavior"):
             return self.script.ask(snapshot, change.id, [(name, change.id, is_deleted)])[0] is True
         if name := self._behaviors.get("deletedocumentsbehavior"):
             return self.script.ask(snapshot, change.id, [(name, change.id, change.collection, is_deleted)])[0] is True
@@ -212,7 +213,7 @@ class Commands:
 
         Without such a function, all are wanted if documents are copied as they are, and otherwise none.
         """
-        behavior = self._behaviors.get(f"load{what}of{change.collection.lower()}behavior")
+        behavior = self._behaviors.get(f"load{what}of{to_lower(change.collection)}behavior")
         if behavior is None:
             return [not self._loaded] * len(names)
         return self.script.ask(snapshot, change.id, [(behavior, change.id, name) for name in names])
@@ -221,7 +222,7 @@ class Commands:
         """Return the first and last timestamp of a series to send. The first is greater if the series is not sent."""
         result = _can_be_sent(name) and self._wanted(snapshot, change, "timeseries", [name])[0]
         if isinstance(result, dict):
-            bounds = {field.lower(): value for field, value in result.items()}
+            bounds = {to_lower(field): value for field, value in result.items()}
             return _range(bounds.get("from"), bounds.get("to"))
         return (0, TIME_MAX) if result else (1, 0)
 

@@ -22,6 +22,7 @@ from pynori.errors import SqlFailed
 from pynori.etl.targets.base import METADATA, Refused, encode
 from pynori.etl.targets.sql_catalogs import Catalog, Layout, MySqlCatalog, PostgreSqlCatalog, Reference, SqliteCatalog
 from pynori.etl.targets.sql_faults import refusal_of
+from pynori.letters import to_lower
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.sql.addresses import Kind, SqlAddress
 from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
@@ -134,9 +135,9 @@ class Dialect(ABC):
         stored = self._stored_ids(relation, ids, locking)
         if not stored or stored.keys() <= set(ids):
             return stored
-        ids_by_lower_case = {id.lower(): id for id in ids}
-        if len(ids_by_lower_case) == len(ids) and all(id.lower() in ids_by_lower_case for id in stored):
-            return Counter(ids_by_lower_case[id.lower()] for id in stored.elements())
+        ids_by_lower_case = {to_lower(id): id for id in ids}
+        if len(ids_by_lower_case) == len(ids) and all(to_lower(id) in ids_by_lower_case for id in stored):
+            return Counter(ids_by_lower_case[to_lower(id)] for id in stored.elements())
         return {id: count for id in ids if (count := self._stored_ids(relation, [id], locking).total())}
 
     def has_row(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> bool:
@@ -207,7 +208,7 @@ class Dialect(ABC):
         """Return the columns to which fields are loaded, each with the name of its field. Raises: Refused."""
         fields: dict[Column, str] = {}
         for name in names:
-            column = relation.columns.get(name) or relation.columns.get(name.lower())
+            column = relation.columns.get(name) or relation.columns.get(to_lower(name))
             if column is None and name != METADATA:
                 raise Refused(f"the table {relation.quoted} has no column '{name[:60]}'")
             if column in fields or column == relation.id_column:
@@ -341,11 +342,11 @@ class Dialect(ABC):
         self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False, is_view: bool = False
     ) -> Relation | None:
         """Build a Relation from the catalog's rows, which begin with a column's name and type. None: there are none."""
-        table_columns = [Column(name, type.lower(), self._rounding_type(type, *rest)) for name, type, *rest in found]
-        columns = {described.name.lower(): described for described in table_columns} | {
+        table_columns = [Column(name, to_lower(type), self._rounding_type(type, *rest)) for name, type, *rest in found]
+        columns = {to_lower(described.name): described for described in table_columns} | {
             described.name: described for described in table_columns
         }
-        column = columns.get(id_column) or columns.get(id_column.lower())
+        column = columns.get(id_column) or columns.get(to_lower(id_column))
         if table_columns and column is None:
             raise SqlFailed(f"the table {quoted} in {self.address} has no column '{id_column}' for the document's id")
         return column and Relation(quoted, column, columns, takes_copy, is_view)
@@ -364,7 +365,7 @@ class PostgreSql(Dialect):
 
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
         """Look up a table. `Orders` also finds `orders`, which an unquoted `CREATE TABLE Orders` makes."""
-        for spelling in (name, name.lower()) if is_quoted else (name.lower(),):
+        for spelling in (name, to_lower(name)) if is_quoted else (to_lower(name),):
             quoted = quote_name("postgresql", *spelling.split("."))
             if catalog_rows := self._cursor.execute(self._CATALOG, [quoted]).fetchall():
                 return self._described(quoted, id_column, catalog_rows, *catalog_rows[0][2:4])

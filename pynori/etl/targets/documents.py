@@ -27,6 +27,7 @@ from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
 from pynori.etl.targets.return_tasks import find_harmful_return_task, is_own_cluster
+from pynori.letters import to_lower
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.system.rand import SystemRand
@@ -309,8 +310,8 @@ class DocumentTarget(HalvingTarget):
         document = snapshot.head(deletion.id) if names else None
         if document is None:
             return False
-        names.discard(document.collection.lower())  # there the other script uses the document's own id
-        return prefix.lower().startswith(tuple(f"{deletion.id.lower()}/{name}/" for name in names))
+        names.discard(to_lower(document.collection))  # there the other script uses the document's own id
+        return to_lower(prefix).startswith(tuple(f"{to_lower(deletion.id)}/{name}/" for name in names))
 
     def _may_be_kept_copy(self, snapshot: DocumentSnapshot, head: Head) -> bool:
         """Return whether the script would have kept this document of the target after its original was deleted."""
@@ -443,17 +444,17 @@ class DocumentTarget(HalvingTarget):
         """
         database, transform = self.setting.database, self.setting.transform
         is_own = instance == database.id or (
-            self._name.lower() == database.name.lower() and instance in database.change_vector
+            to_lower(self._name) == to_lower(database.name) and instance in database.change_vector
         )
         is_own = is_own or self._is_own_sharded_database()
-        read, written = ({name.lower() for name in names} for names in (transform.collections, transform.loaded()))
+        read, written = ({to_lower(name) for name in names} for names in (transform.collections, transform.loaded()))
         if is_own and (not read or not written or read & written):
             raise InvalidArgument("the target is the database itself, and the script would read what it writes")
 
     def _is_own_sharded_database(self) -> bool:
         """Each shard has another id, so the target is recognized by its name and its address."""
         database = self.setting.database
-        has_same_name = database.neighbours is not None and self._name.lower() == self.setting.database_name.lower()
+        has_same_name = database.neighbours is not None and to_lower(self._name) == to_lower(self.setting.database_name)
         return has_same_name and is_own_cluster(self._urls, self.setting)
 
 

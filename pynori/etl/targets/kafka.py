@@ -12,6 +12,7 @@ from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.targets.brokers import JSON, Broker, Message, Receipt
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs
 
 
@@ -139,7 +140,7 @@ class Kafka(Broker):
 def _options_of(settings: Definition) -> dict[str, str]:
     given = settings.get("ConnectionOptions")
     listed = given.items() if isinstance(given, dict) else ()
-    return {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in listed}
+    return {name: to_lower(str(value)) if isinstance(value, bool) else str(value) for name, value in listed}
 
 
 def _note_delivery(errors: list[tuple[int, Any]], place: int, error: Any, message: object) -> None:

@@ -33,6 +33,7 @@ from pynori.etl.targets import parquet_columns
 from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
 from pynori.etl.targets.parquet_columns import INTEGER, STRING, TYPES, Row, Types
 from pynori.etl.targets.parquet_folders import claim_partition
+from pynori.letters import to_lower
 from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.scheduling import jobs
@@ -74,8 +75,8 @@ class ParquetTarget(Target):
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
         tables = setting.task.get("OlapTables") or ()
-        self._id_columns = {table["TableName"].lower(): table.get("DocumentIdColumn") for table in tables}
-        self._declared = {table["TableName"].lower(): table.get("Columns") or {} for table in tables}
+        self._id_columns = {to_lower(table["TableName"]): table.get("DocumentIdColumn") for table in tables}
+        self._declared = {to_lower(table["TableName"]): table.get("Columns") or {} for table in tables}
         self._format: int = setting.task.get(FORMAT) or 1
         self.takes_deletions = self._format > 1
         self._destinations: list[Destination] = []
@@ -229,7 +230,7 @@ class ParquetTarget(Target):
             raise Refused(str(error)) from None
 
     def _id_column(self, table: str) -> str:
-        return self._id_columns.get(table.lower()) or ID_COLUMN
+        return self._id_columns.get(to_lower(table)) or ID_COLUMN
 
     def _row(self, change: Any, load: Load[Any], version: int) -> Row:
         """Return a loaded object as a row, with the columns that the task fills: id, timestamp and version."""
@@ -257,7 +258,7 @@ class ParquetTarget(Target):
         """Return the column types of all tables after a row is added to one of them. Raises: Refused."""
         if self._format > 1 and table not in tables:
             task_columns = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
-            tables = tables | {table: task_columns | self._declared.get(table.lower(), {})}
+            tables = tables | {table: task_columns | self._declared.get(to_lower(table), {})}
         grown = parquet_columns.with_row(tables, table, row, widens=self._format == 1)
         if self._format > 1 and self._is_shard and (added := grown[table].keys() - tables[table].keys()):
             reason = f"the column '{min(added)[:60]}' of '{table}' must be declared, because the database is sharded"
@@ -284,7 +285,7 @@ class ParquetTarget(Target):
         """Leave out the fields that repeat a partition, since pandas refuses a column that a folder also gives."""
         if self._format == 1 or not load.options:
             return load
-        columns = tables.get(load.name) or self._declared.get(load.name.lower(), {})
+        columns = tables.get(load.name) or self._declared.get(to_lower(load.name), {})
         repeated = {
             name
             for name, value in load.options
@@ -311,13 +312,13 @@ class ParquetTarget(Target):
         if self._format == 1:
             return tables
         for table, types in tables.items():
-            for name, type in self._declared.get(table.lower(), {}).items():
+            for name, type in self._declared.get(to_lower(table), {}).items():
                 if types.get(name, type) != type:
                     raise InvalidArgument(
                         f"the column '{name}' of '{table}' is declared as {type}, but its files have {types[name]}. "
                         "Move the files away, and reset the task."
                     )
-        return {table: types | self._declared.get(table.lower(), {}) for table, types in tables.items()}
+        return {table: types | self._declared.get(to_lower(table), {}) for table, types in tables.items()}
 
     def _extend_files(self, earlier: dict[str, Types], tables: dict[str, Types]) -> None:
         """Rewrite the existing files of each table that has gained columns, with nulls in those columns.

@@ -23,6 +23,7 @@ from pynori.etl.targets.base import METADATA, Setting, Target, encode, own_metad
 from pynori.etl.targets.brokers import Broker, Message, Receipt
 from pynori.etl.targets.kafka import Kafka
 from pynori.etl.targets.rabbitmq import RabbitMq
+from pynori.letters import to_lower
 from pynori.parts.fields import OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.system.extras import require_extra
 
@@ -41,7 +42,7 @@ class QueueTarget(Target):
         super().__init__(setting)
         queues = setting.task.get("Queues") or ()
         # The queues whose documents are deleted from the database once they are sent.
-        self._deleting_queues = {queue["Name"].lower() for queue in queues if queue.get("DeleteProcessedDocuments")}
+        self._deleting_queues = {to_lower(queue["Name"]) for queue in queues if queue.get("DeleteProcessedDocuments")}
         self._broker: Broker | None = None
         # For each postponed entry, by its etag and id: how many of its first messages the broker has confirmed, and why
         # it was refused, if it was.
@@ -67,7 +68,7 @@ class QueueTarget(Target):
             raise InvalidArgument(
                 f"the task is for {task['BrokerType']}, but its connection string for {_type_of(string)}"
             )
-        require_extra(task["BrokerType"].lower(), f"ETL to {task['BrokerType']}")
+        require_extra(to_lower(task["BrokerType"]), f"ETL to {task['BrokerType']}")
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
@@ -89,7 +90,7 @@ class QueueTarget(Target):
 
     @classmethod
     def flavour(cls, task: Definition) -> str:
-        return str(task["BrokerType"]).lower()
+        return to_lower(str(task["BrokerType"]))
 
     def open(self) -> None:
         if self._broker is None:
@@ -127,7 +128,7 @@ class QueueTarget(Target):
         self.processed = [
             change
             for index, (change, loads) in enumerate(deletable)
-            if index not in refused and any(load.name.lower() in self._deleting_queues for load in loads)
+            if index not in refused and any(to_lower(load.name) in self._deleting_queues for load in loads)
         ]
         failed_indexes = sorted(index for index in refused if index < done_count)
         return [Failed(entries[index][0], LOAD, refused[index]) for index in failed_indexes[:failures_max]]
@@ -178,7 +179,7 @@ def _messages(entry_index: int, entry: Entry, source: str, start: int) -> Iterat
             "type": "ravendb.etl.put",
             "source": source,
             "partitionkey": change.id,
-            **{name.lower(): value for name, value in (script_attributes or {}).items()},
+            **{to_lower(name): value for name, value in (script_attributes or {}).items()},
         }
         yield Message(entry_index, index, load.name, routing_key or "", attributes, _body(load))
 
@@ -189,14 +190,14 @@ def _source_path(setting: Setting) -> str:
     It also names the script if an earlier script reads the same documents, since their events have the same ids.
     """
     path = f"/{quote(setting.database_name)}/{quote(setting.task['Name'])}"
-    collections = {name.lower() for name in setting.transform.collections}
+    collections = {to_lower(name) for name in setting.transform.collections}
     for script in setting.task["Transforms"]:
         if script["Name"] == setting.transform.name:
             break
         if (
             not collections
             or script["ApplyToAllDocuments"]
-            or collections.intersection(map(str.lower, script["Collections"]))
+            or collections.intersection(map(to_lower, script["Collections"]))
         ):
             return f"{path}/{quote(setting.transform.name)}"
     return path
@@ -211,7 +212,7 @@ def reach_broker(string: Definition, folders: Folders) -> str:
     """Connect to the broker of a connection string, and return its address. Blocks. Raises: PynoriError."""
     if (kind := _type_of(string)) not in BROKERS:
         raise InvalidArgument(f"'BrokerType' must be Kafka or RabbitMq, got '{kind[:40]}'")
-    require_extra(kind.lower(), f"ETL to {kind}")
+    require_extra(to_lower(kind), f"ETL to {kind}")
     with closing(BROKERS[kind](_settings_of(string), folders, False)) as broker:
         broker.send([])
     return QueueTarget.address(string)
@@ -220,7 +221,7 @@ def reach_broker(string: Definition, folders: Folders) -> str:
 def _type_of(definition: Definition) -> str:
     """The `BrokerType` of a task or of a connection string."""
     word = str(definition.get("BrokerType"))
-    return next((name for number, name in enumerate(_TYPES) if word.lower() in (name.lower(), str(number))), word)
+    return next((name for number, name in enumerate(_TYPES) if to_lower(word) in (to_lower(name), str(number))), word)
 
 
 def _settings_of(string: Definition) -> Definition:

@@ -12,6 +12,7 @@ from pynori_core.documents import key_of
 
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.targets.base import Setting
+from pynori.letters import to_lower
 from pynori.runtime.net.address import without_users
 
 _SCRIPT_DEFAULTS = {"Name": "", "Script": "", "ApplyToAllDocuments": False, "DocumentIdPostfix": ""}
@@ -38,7 +39,7 @@ def _writes_to(task: Definition, setting: Setting) -> bool:
     """Return whether a task's target is the database of `setting`, named by the URL of one of its nodes."""
     if task.get("TaskType") != "RavenEtl" or task.get("TaskState") == "Disabled":
         return False
-    has_same_name = str(task.get("DestinationDatabase")).lower() == setting.database_name.lower()
+    has_same_name = to_lower(str(task.get("DestinationDatabase"))) == to_lower(setting.database_name)
     return has_same_name and is_own_cluster(task.get("TopologyDiscoveryUrls") or (), setting)
 
 
@@ -48,7 +49,7 @@ def is_own_cluster(urls: Iterable[str], setting: Setting) -> bool:
 
 
 def _comparable(url: str) -> str:
-    return without_users(url).lower().rstrip("/").replace("//localhost", "//127.0.0.1")
+    return to_lower(without_users(url)).rstrip("/").replace("//localhost", "//127.0.0.1")
 
 
 def _enabled_scripts(task: Definition) -> Iterator[Transform]:

@@ -37,6 +37,7 @@ from pynori.etl.targets.sql_cascades import Cascades, UnsentChanges
 from pynori.etl.targets.sql_catalogs import PostgreSqlCatalog
 from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, TargetTable
+from pynori.letters import to_lower
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import Kind, SqlAddress, parse_address
@@ -78,8 +79,8 @@ class SqlTarget(HalvingTarget):
             Table(declared["TableName"], declared["DocumentIdColumn"], declared["InsertOnlyMode"])
             for declared in setting.task["SqlTables"]
         ]
-        loaded = {name.lower() for name in setting.transform.loaded()}
-        self._tables = [table for table in listed if table.name.lower() in loaded]
+        loaded = {to_lower(name) for name in setting.transform.loaded()}
+        self._tables = [table for table in listed if to_lower(table.name) in loaded]
         self._task_tables = listed
         self._unsent = UnsentChanges(self.read_unsent, [])  # of the present batch
         self._taken_over: dict[str, set[str]] = {}  # by lower-case table, deleted ids whose rows are another script's
@@ -102,7 +103,7 @@ class SqlTarget(HalvingTarget):
                 raise InvalidArgument("each of 'SqlTables' must have a 'TableName' and a 'DocumentIdColumn'")
             quote_name("postgresql", *table["TableName"].split("."), table["DocumentIdColumn"])
             tables.append(table | {"InsertOnlyMode": bool(table.get("InsertOnlyMode"))})
-        if not tables or len({checked_table["TableName"].lower() for checked_table in tables}) < len(tables):
+        if not tables or len({to_lower(checked_table["TableName"]) for checked_table in tables}) < len(tables):
             raise InvalidArgument("'SqlTables' must list each table that the scripts load to, once")
         supplied = {name: default if task.get(name) is None else task[name] for name, default in switches.items()}
         return task | supplied | {"SqlTables": tables}
@@ -110,10 +111,10 @@ class SqlTarget(HalvingTarget):
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
         require_driver(_address_of(string, task).kind)
-        deleting_tables = {table["TableName"].lower() for table in task["SqlTables"] if not table["InsertOnlyMode"]}
+        deleting_tables = {to_lower(table["TableName"]) for table in task["SqlTables"] if not table["InsertOnlyMode"]}
         for transform in (Transform.of(script) for script in task["Transforms"] if not script["Disabled"]):
             behaviors = transform.delete_behaviors()
-            if behaviors and not deleting_tables.isdisjoint(map(str.lower, transform.loaded())):
+            if behaviors and not deleting_tables.isdisjoint(map(to_lower, transform.loaded())):
                 raise InvalidArgument(f"SQL ETL does not call {behaviors[0]}. To keep rows, use insert-only tables.")
 
     @classmethod
@@ -263,7 +264,7 @@ class SqlTarget(HalvingTarget):
 
     def _own_ids(self, table: Table, ids: list[str]) -> list[str]:
         """Return those ids whose rows in a table this script has to bring up to date."""
-        taken_over = self._taken_over.get(table.name.lower())
+        taken_over = self._taken_over.get(to_lower(table.name))
         return [id for id in ids if id not in taken_over] if taken_over else ids
 
     def _refuse_circle(self) -> None:
@@ -313,7 +314,7 @@ class SqlTarget(HalvingTarget):
 
     def _table(self, name: str) -> Table:
         for table in self._tables:
-            if table.name.lower() == name.lower():
+            if to_lower(table.name) == to_lower(name):
                 return table
         raise Refused(f"the table '{name[:60]}' is not in 'SqlTables', or is not named by a literal", TRANSFORMATION)
 
@@ -524,7 +525,7 @@ class SqlTarget(HalvingTarget):
         tables = {}
         for table in self._task_tables:
             with suppress(SqlFailed):  # a missing table is the outage of its own script
-                tables[table.name.lower()] = self._target_table(table)
+                tables[to_lower(table.name)] = self._target_table(table)
         return tables
 
     def _relation(self, table: Table) -> Relation:
@@ -592,14 +593,14 @@ def _without_moves(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
     """
     if Departure not in {type(change) for change, _ in entries}:
         return [entries]
-    spellings = {change.id.lower(): change.id for change, _ in entries if not isinstance(change, Departure)}
+    spellings = {to_lower(change.id): change.id for change, _ in entries if not isinstance(change, Departure)}
     respelled: list[Entry] = []
     others: list[Entry] = []
     for entry in entries:
         id = entry[0].id
-        if not isinstance(entry[0], Departure) or id.lower() not in spellings:
+        if not isinstance(entry[0], Departure) or to_lower(id) not in spellings:
             others.append(entry)
-        elif spellings[id.lower()] != id:
+        elif spellings[to_lower(id)] != id:
             respelled.append(entry)
     return [run for run in (respelled, others) if run]
 
@@ -608,7 +609,7 @@ def _without_id(table: Table, rows: Rows) -> Rows:
     """Remove from the rows any field that is named like the id column, which gets the document's id instead."""
     result: Rows = {}
     for names, (ids, group_rows) in rows.items():
-        kept_names = [name for name in names if name.lower() != table.id_column.lower()]
+        kept_names = [name for name in names if to_lower(name) != to_lower(table.id_column)]
         if len(kept_names) < len(names) or METADATA in names:
             group_rows = [
                 {name: own_metadata(row[name]) if name == METADATA else row[name] for name in kept_names}

@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from typing import Any, Final, NamedTuple
 
+from pynori.letters import to_lower
 from pynori.sql.connections import quote_name
 
 _SQLITE_WORD: Final = re.compile(r"(?i)(?!(?:null|true|false|current_(?:date|time|timestamp))$)[^\W\d][\w$]*")
@@ -176,7 +177,7 @@ class MySqlCatalog(Catalog):
         attributes = {}
         can_update = False
         for column, _, _, nullable, _, default, extra, privileges, _ in self._rows(f"SHOW FULL COLUMNS FROM {escaped}"):
-            is_computed = any(word in extra.lower() for word in ("auto_increment", "virtual", "stored", "on update"))
+            is_computed = any(word in to_lower(extra) for word in ("auto_increment", "virtual", "stored", "on update"))
             is_automatic = is_computed or "update" not in privileges
             attributes[column] = Attribute(nullable == "YES", default is not None, is_automatic)
             can_update = can_update or "update" in privileges
@@ -269,4 +270,4 @@ def _unquoted(name: str) -> str:
 
 def _lower(name: str) -> str:
     """Put only the ASCII letters in lower case, since SQLite ignores the case of no others."""
-    return name.encode().lower().decode()
+    return to_lower(name.encode()).decode()

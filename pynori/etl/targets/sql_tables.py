@@ -31,6 +31,7 @@ from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, encode
 from pynori.etl.targets.dialects import Column, Dialect, Relation
 from pynori.etl.targets.sql_catalogs import Layout, Reference
 from pynori.etl.targets.sql_faults import Duplicate
+from pynori.letters import to_lower
 
 Fields = dict[str, Any]
 # Rows that have the same field names, as two parallel lists: the ids of their documents, and the rows.
@@ -357,8 +358,8 @@ class TableChange:
             return identities
         # Prefer a unique key that other tables refer to, since those references have to survive.
         for names in [*(reference.referenced for reference in table.references), *table.layout.keys]:
-            is_unique = any({name.lower() for name in key} == set(map(str.lower, names)) for key in table.layout.keys)
-            key = {columns.get(name) or columns[name.lower()] for name in names if is_unique}
+            is_unique = any({to_lower(name) for name in key} == set(map(to_lower, names)) for key in table.layout.keys)
+            key = {columns.get(name) or columns[to_lower(name)] for name in names if is_unique}
             key.discard(self._relation.id_column)
             if key and key <= always_loaded:
                 return tuple(key.union(identities))
@@ -424,11 +425,11 @@ class TableChange:
     def _columns_to_vacate(self, loaded: Sequence[Column]) -> set[Column]:
         """Return one column of each unique key: the last one that takes a placeholder, and that nothing refers to."""
         layout = self._table.layout
-        referenced = {name.lower() for reference in self._table.references for name in reference.referenced}
+        referenced = {to_lower(name) for reference in self._table.references for name in reference.referenced}
         usable = {
             column.name: column
             for column in loaded
-            if column.name.lower() not in referenced
+            if to_lower(column.name) not in referenced
             and (layout.attributes[column.name].is_nullable or _is_string(column) or _is_number(column))
         }
         candidates = ([usable[name] for name in key if name in usable] for key in layout.keys)

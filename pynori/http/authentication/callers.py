@@ -9,6 +9,7 @@ from __future__ import annotations
 from pynori.cluster.state.certificates import Registration, Rights
 from pynori.errors import Forbidden, InvalidArgument
 from pynori.http.core.access import ACCESSES, CLEARANCES, Caller
+from pynori.letters import to_lower
 from pynori.security.certificates import Certificate
 from pynori.security.clients import client_certificate, identity_of, is_renewal
 from pynori.server.server import Server
@@ -41,7 +42,7 @@ def identify(server: Server, der: bytes | None) -> Caller:
     except InvalidArgument as error:
         raise Forbidden(f"the client certificate cannot be used: {error}") from None
     rights = rights_of(server, certificate)
-    databases = {name.lower(): ACCESSES[access] for name, access in rights.permissions.items()}
+    databases = {to_lower(name): ACCESSES[access] for name, access in rights.permissions.items()}
     return Caller(
         CLEARANCES[rights.clearance], databases, identity_of(certificate), rights.name, certificate.thumbprint, der
     )

@@ -14,6 +14,7 @@ from pynori.cluster.state.certificates import Rights
 from pynori.errors import InvalidArgument
 from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS, NAMESPACE_PREFIX
 from pynori.http.core.request import Request, one_spelling
+from pynori.letters import is_printable, to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
@@ -40,8 +41,8 @@ def definition_of(request: Request) -> dict[str, Any]:
     request.body = DOTNET_PERMISSIONS.sub(lambda match: DOTNET_PAIR.sub(rb"\1:\2", match[0]), request.body)
     body = request.json_object()
     json.loads(request.body, object_pairs_hook=_refuse_repeated)  # msgspec silently keeps the last duplicate
-    spellings = {name.lower(): name for name in (*FIELD_TYPES, *MISSING_FEATURES)}
-    definition = typed({spellings.get(name.lower(), name): value for name, value in body.items()}, **FIELD_TYPES)
+    spellings = {to_lower(name): name for name in (*FIELD_TYPES, *MISSING_FEATURES)}
+    definition = typed({spellings.get(to_lower(name), name): value for name, value in body.items()}, **FIELD_TYPES)
     for name, feature in MISSING_FEATURES.items():
         if definition.get(name):
             raise not_supported(name, feature)
@@ -51,7 +52,7 @@ def definition_of(request: Request) -> dict[str, Any]:
 def given_rights(definition: dict[str, Any]) -> Rights:
     """Validate the name, the clearance and the permissions in a definition, and return them."""
     name = (definition.get("Name") or "").strip()
-    if not name or not name.isprintable() or len(name) > limits.CERTIFICATE_NAME_SIZE_MAX:
+    if not name or not is_printable(name) or len(name) > limits.CERTIFICATE_NAME_SIZE_MAX:
         most = f"CERTIFICATE_NAME_SIZE_MAX ({limits.CERTIFICATE_NAME_SIZE_MAX})"
         raise InvalidArgument(f"'Name' must have 1 to {most} printable characters")
     permissions = {}
@@ -104,7 +105,7 @@ def shape(certificate: Certificate, rights: Rights, metadata_only: bool = False)
 def _one_of(words: Collection[str], given: str | None, what: str) -> str:
     """Return the word that `given` spells, case-insensitively, or raise an error that names `what`."""
     for word in words:
-        if word.lower() == (given or "").strip().lower():
+        if to_lower(word) == to_lower((given or "").strip()):
             return word
     raise InvalidArgument(f"{what} must be one of {', '.join(words)}, got '{(given or '')[:40]}'")
 
@@ -112,6 +113,6 @@ def _one_of(words: Collection[str], given: str | None, what: str) -> str:
 def _refuse_repeated(pairs: list[tuple[str, Any]]) -> None:
     seen = set()
     for name, _ in pairs:
-        if (key := one_spelling(name).lower()) in seen:
+        if (key := to_lower(one_spelling(name))) in seen:
             raise InvalidArgument(f"the body must name '{name[:60]}' only once")
         seen.add(key)

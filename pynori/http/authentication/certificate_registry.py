@@ -12,6 +12,7 @@ from pynori.http.authentication.callers import NODE, fixed_rights, own_issuers, 
 from pynori.http.authentication.certificate_bodies import shape
 from pynori.http.core.access import CLEARANCES, Permission
 from pynori.http.core.request import Request
+from pynori.letters import to_lower
 from pynori.security.certificates import Certificate, read_certificates
 from pynori.security.clients import archive_of, client_certificate, file_stem, identity_of
 from pynori.security.credentials import Credential
@@ -41,7 +42,7 @@ class Registry:
         """The server's certificate, then the registered ones by name."""
         server_certificate = self._credential.certificate
         others = [each for each in self._stored.all() if each.certificate != server_certificate.der]
-        others.sort(key=lambda each: (each.rights.name.lower(), each.thumbprint))
+        others.sort(key=lambda each: (to_lower(each.rights.name), each.thumbprint))
         return [
             Registration(identity_of(server_certificate), server_certificate.thumbprint, server_certificate.der, NODE),
             *others,

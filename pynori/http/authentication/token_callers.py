@@ -11,6 +11,7 @@ from pynori.cluster.state.tokens import StoredToken
 from pynori.errors import TooManyFailures, Unauthenticated
 from pynori.http.authentication.proxies import Source
 from pynori.http.core.access import ACCESSES, CLEARANCES, Caller
+from pynori.letters import to_lower
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.clock import wire_time
 from pynori.security.tokens import hash_token, token_id
@@ -78,7 +79,7 @@ class TokenCallers:
             raise Unauthenticated(f"the token '{rights.name}' expired at {wire_time(stored.not_after)}")
         return Caller(
             CLEARANCES[rights.clearance],
-            {name.lower(): ACCESSES[access] for name, access in rights.permissions.items()},
+            {to_lower(name): ACCESSES[access] for name, access in rights.permissions.items()},
             id=f"token/{stored.id}",
             name=rights.name,
             address=address,

@@ -13,6 +13,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.errors import Overloaded
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
+from pynori.letters import to_lower
 from pynori.runtime.scheduling.gates import Client, Gate
 
 SETTINGS_PATH = "/admin/configuration/settings"
@@ -39,7 +40,7 @@ class Admission:
             return
         if route.path.endswith(SETTINGS_PATH) and request.may(Permission.OPERATOR):
             return  # the way to raise a limit stays open
-        gate = gates.get(plain_name(request.database_name).lower())
+        gate = gates.get(to_lower(plain_name(request.database_name)))
         if self._gate is not None and self._gate is not gate:
             self._gate.leave(client, transport)
         self._gate = gate

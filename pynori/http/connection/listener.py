@@ -50,6 +50,7 @@ from pynori.http.handlers.confirmed_reads import run_confirmed
 from pynori.http.routes import ROUTES
 from pynori.http.sharding.table import register_calls
 from pynori.http.strong.forwarding import register_forwarding
+from pynori.letters import to_lower
 from pynori.limits import (
     BUDGET_PARTS,
     COLD_WAIT_MS_MAX,
@@ -345,7 +346,7 @@ class Listener:
         return (connection.current.database_name for connection in self.connections if connection.current is not None)
 
     def note_disk_wait(self, request: Request, duration_ms: float) -> None:
-        if opened := self.server.databases.look_up(request.database_name.lower())[0]:
+        if opened := self.server.databases.look_up(to_lower(request.database_name))[0]:
             opened.database.cold_reads.note_wait(min(duration_ms, COLD_WAIT_MS_MAX))
 
     def _tick(self) -> None:
@@ -364,7 +365,7 @@ class Listener:
         for gate in self.gates.values():
             gate.tidy()
         for name in set(self.databases_in_use()) - {""}:
-            if opened := self.server.databases.look_up(name.lower())[0]:
+            if opened := self.server.databases.look_up(to_lower(name))[0]:
                 self.server.turns.note(opened.database.id)
         self._ticker = self.loop.call_later(self.limits.tick_s, self._tick)
 

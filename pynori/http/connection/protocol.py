@@ -53,6 +53,7 @@ from pynori.http.core.request import Body, Request, RequestListener, answering
 from pynori.http.core.response import PACKED, Answer, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
+from pynori.letters import to_lower
 from pynori.limits import (
     BODY_SHARED_PAUSE_MS,
     BUDGET_FREE_SIZE_BYTES,
@@ -522,7 +523,7 @@ class Connection(Wire, asyncio.Protocol):
     def upgrade(self, request: Request, upgrade: Upgrade) -> None:
         """Leave HTTP once the parser knows where the request ends. A request that asked for no upgrade gets a 426."""
         self.upgraded = request
-        if request.fields.get(b"upgrade", b"").lower() != upgrade.name.encode("ascii"):
+        if to_lower(request.fields.get(b"upgrade", b"")) != upgrade.name.encode("ascii"):
             fields = field("Upgrade", upgrade.name)
             self.respond(request, Response(426, b"", fields, close=True))
         elif self.last_request:

@@ -18,6 +18,7 @@ from pynori.http.connection.protocol import Connection, ConnectionListener
 from pynori.http.connection.token_watch import TokenWatch
 from pynori.http.core.access import NOBODY
 from pynori.http.core.request import PAGES, Request
+from pynori.letters import to_lower
 
 NOT_A_PROXY = "this address serves only the proxies in Security.Proxy.Addresses. Use the server's https address."
 NOT_ENCRYPTED = "the proxy has received this request without TLS. Use https, and revoke a token that was sent this way."
@@ -64,7 +65,7 @@ class TokenConnection(Connection):
     def _authenticate(self, request: Request) -> None:
         """Give a request the caller of its token, or raise Forbidden."""
         fields = request.fields
-        scheme = fields.get(b"x-forwarded-proto", b"https").partition(b",")[0].strip().lower()
+        scheme = to_lower(fields.get(b"x-forwarded-proto", b"https").partition(b",")[0].strip())
         if self._peer.is_proxy and scheme not in _ENCRYPTED_SCHEMES:
             raise Forbidden(NOT_ENCRYPTED)
         token = bearer_token(fields)

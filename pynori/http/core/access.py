@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 from pynori.cluster.model.sharding import plain_name
+from pynori.letters import to_lower
 
 
 class Permission(IntEnum):
@@ -26,7 +27,7 @@ class Permission(IntEnum):
     @property
     def text(self) -> str:
         """The name as lists of routes show it, such as `database admin`."""
-        return self.name.lower().replace("_", " ")
+        return to_lower(self.name).replace("_", " ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,7 @@ class Caller:
 
 def _holder_name(name: str) -> str:
     """Return the name under which a permission is held. A shard has its database's; a namespace may contain `$`."""
-    return name.lower() if name.startswith(KEYS) else plain_name(name).lower()
+    return to_lower(name) if name.startswith(KEYS) else to_lower(plain_name(name))
 
 
 OPERATOR = Permission.OPERATOR  # looked up with every request

@@ -13,6 +13,7 @@ from pynori.documents.wire import READ_CONSISTENCY_FIELD
 from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, settle
+from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.strong.host import SequenceEnded
@@ -47,7 +48,7 @@ def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], 
 
 def may_read_values(request: Request) -> bool:
     """Return whether a load, a query or a script may read compare-exchange values, which the cluster's state has."""
-    body = request.body if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX else request.body.lower()
+    body = request.body if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX else to_lower(request.body)
     return b"cmpxchg" in body or "cmpxchg" in request.query_text.lower()
 
 

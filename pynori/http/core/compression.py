@@ -15,6 +15,7 @@ from types import ModuleType
 
 from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
+from pynori.letters import to_lower
 from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
 from pynori.runtime.files.zstd import zstd
 from pynori.runtime.system.borrowed import find_addresses
@@ -41,7 +42,7 @@ def answer_coding(request: Request) -> bytes:
 @lru_cache(ACCEPT_ENCODINGS_CACHED)
 def accepted_coding(accept_encoding: bytes) -> bytes:
     """The coding with the highest weight in the field, zstd before gzip; b"" for an answer as it is."""
-    offers = (OFFER.fullmatch(offer.strip()) for offer in accept_encoding.lower().split(b","))
+    offers = (OFFER.fullmatch(offer.strip()) for offer in to_lower(accept_encoding).split(b","))
     weights = {offer[1]: float(offer[2] or 1) for offer in offers if offer}
     weights.setdefault(GZIP, weights.get(b"*", 0))
     weights.setdefault(ZSTD, 0)

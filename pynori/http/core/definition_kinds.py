@@ -23,6 +23,7 @@ from pynori.cluster.model.task_definitions import all_tasks
 from pynori.cluster.state import ClusterState
 from pynori.http.core.access import Permission
 from pynori.indexes.tables import with_stated_rule
+from pynori.letters import to_lower
 from pynori.server.databases.ongoing import CONNECTION_STRINGS
 from pynori.server.tasks.etl.pipeline import STEERING
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
@@ -84,7 +85,7 @@ def _named(definitions: Mapping[str, Any] | None, name: str) -> Any:
 
 
 def _record_entry(field: str, state: ClusterState, database: str, name: str) -> Stored:
-    return Stored(_named(state.records.shared(database).get(field), name), Row("records", database.lower(), (field,)))
+    return Stored(_named(state.records.shared(database).get(field), name), Row("records", to_lower(database), (field,)))
 
 
 def _index(state: ClusterState, database: str, name: str) -> Stored:

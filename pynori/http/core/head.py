@@ -12,6 +12,7 @@ from pynori import limits
 from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.core.body import GZIP, ZSTD, body_too_large
 from pynori.http.core.request import OWN_SITES, Body, Request
+from pynori.letters import to_lower
 from pynori.runtime.net.channel import UPGRADE
 
 WEBSOCKET = "websocket"
@@ -77,7 +78,7 @@ def takes_gzip(request: Request) -> bool:
 
 def body_coding(request: Request) -> bytes:
     """The Content-Encoding in lower case. Raises: UnsupportedEncoding."""
-    coding = request.fields.get(b"content-encoding", b"identity").lower()
+    coding = to_lower(request.fields.get(b"content-encoding", b"identity"))
     if coding not in (b"identity", ZSTD, GZIP):
         name = coding.decode("latin-1")[:40]
         raise UnsupportedEncoding(f"Content-Encoding must be zstd or gzip, got '{name}'")
@@ -89,7 +90,7 @@ def is_passed_over(fields: dict[bytes, bytes]) -> bool:
 
     It ignores offers of protocols that it does not speak, such as HTTP/2 from Java's client, and any offer with a body.
     """
-    offered = fields[b"upgrade"].decode("latin-1").lower()
+    offered = to_lower(fields[b"upgrade"].decode("latin-1"))
     return offered not in (UPGRADE, WEBSOCKET) or not BODY_FIELDS.isdisjoint(fields)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 
 from pynori.errors import RouteNotFound
+from pynori.letters import to_lower
 
 # By feature: what to use instead, and its paths.
 FEATURES: dict[str, tuple[str, str]] = {
@@ -84,7 +85,7 @@ def not_supported(feature: str) -> str:
 
 def no_route(method: str, path: str) -> RouteNotFound:
     """The error for a request without a route. No client retries it."""
-    segments = _DATABASE.sub("~", path.lower()).split("/", _SEGMENTS_MAX)
+    segments = _DATABASE.sub("~", to_lower(path)).split("/", _SEGMENTS_MAX)
     for count in range(len(segments), 0, -1):
         if feature := _BY_PATH.get("/".join(segments[:count])):
             return RouteNotFound(f"{method} {path}: {not_supported(feature)}")

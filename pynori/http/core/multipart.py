@@ -11,6 +11,7 @@ from email.utils import collapse_rfc2231_value
 
 from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, GzipDecoder, ZstdDecoder
+from pynori.letters import to_lower
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX
 
 LINE_END = b"\r\n"
@@ -44,7 +45,7 @@ class Parts:
                 pass
             return False
         self._fields = await self._head(LINE_END * 2)
-        coding_match = CODING.search(self._fields.lower())
+        coding_match = CODING.search(to_lower(self._fields))
         self._coding = b"" if coding_match is None or coding_match[1] == b"identity" else coding_match[1]
         return True
 

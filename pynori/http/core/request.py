@@ -65,6 +65,7 @@ from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, hash_request
 from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
+from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
@@ -89,7 +90,7 @@ def is_cross_site(fields: dict[bytes, bytes], route_path: str) -> bool:
 
 
 def _plain(origin: bytes) -> bytes:
-    return origin.lower().removesuffix(b":443")
+    return to_lower(origin).removesuffix(b":443")
 
 
 Form = TypeVar("Form")
@@ -188,7 +189,7 @@ class Route:
         if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
             return reply
         unloaded = request.listener.unloaded
-        if unloaded and self.loads and request.database_name.lower() in unloaded:
+        if unloaded and self.loads and to_lower(request.database_name) in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
         if request.listener.strong_groups or request.listener.converted:
             return self._run_by_rule(request, self._run_handler)
@@ -210,7 +211,7 @@ class Route:
         """Call `run`, through the route's rule if the database is strong."""
         if self.strong is None:
             return run(request)
-        name = request.database_name.lower()
+        name = to_lower(request.database_name)
         opened, _ = request.listener.server.databases.look_up(name)
         if opened is not None and opened.strong is not None:
             return self.strong(request, opened.strong, run)
@@ -224,7 +225,7 @@ class Route:
         It may be about to open. Or it is fenced for a conversion, which the other nodes may have finished.
         """
         server = request.server
-        name = request.database_name.lower()
+        name = to_lower(request.database_name)
         opened, _ = server.databases.look_up(name)
         if opened is not None and opened.mode.is_switching:
             await server.state.driver.read_barrier()
@@ -250,7 +251,11 @@ class Route:
 
     def _orchestrate(self, request: Request) -> Reply | None:
         """Serve a request for a sharded database by the route's rule. Return None if the handler has to serve it."""
-        if self.sharding is None or request.is_routed or request.database_name.lower() not in request.listener.sharded:
+        if (
+            self.sharding is None
+            or request.is_routed
+            or to_lower(request.database_name) not in request.listener.sharded
+        ):
             return None
         try:
             reply = self.sharding.orchestrate(request)
@@ -370,7 +375,7 @@ def _is_client_ahead(request: Request) -> bool:
     records = request.listener.server.state.records
     # RavenDB's clients take any topology after a failure, so they must not be given an older one.
     name = request.text("name") if request.route.path == "/topology" else request.database_name
-    key = name.lower()
+    key = to_lower(name)
     if not records.has(key):
         return False
     if known_etag > request.listener.topology_etag(name):
@@ -490,7 +495,7 @@ class Request(RequestBase):
         client_id = self.text(REQUEST_ID)
         if not client_id or not self.caller.id:
             return client_id
-        return sha256(f"{self.caller.id}/{plain_name(self.database_name).lower()}/{client_id}".encode()).hexdigest()[
+        return sha256(f"{self.caller.id}/{to_lower(plain_name(self.database_name))}/{client_id}".encode()).hexdigest()[
             :32
         ]
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from pynori.http.core.missing_features import no_handler, no_route
 from pynori.http.core.request import Route, decode_percent, one_spelling
+from pynori.letters import to_lower
 from pynori.limits import ROUTER_PATHS_MAX
 from pynori.runtime.threadsafe.locking import OwningThread
 
@@ -55,7 +56,7 @@ class Router:
             elif segment == KEY:
                 here.key = here = here.key or Segment()
             else:
-                here = here.children.setdefault(segment.lower(), Segment())
+                here = here.children.setdefault(to_lower(segment), Segment())
         if route.method in here.routes:
             raise ValueError(f"routes.py has two rows for {route.method} {route.path}")
         here.routes[route.method] = route
@@ -83,7 +84,7 @@ class Router:
             assert here is not None
             if here.key is not None:
                 return here.key.routes, database_name
-            child = here.children.get(segment.lower())
+            child = here.children.get(to_lower(segment))
             if child is None and segment:
                 child = here.database or here.file
                 if here.database is not None:

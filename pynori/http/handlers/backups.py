@@ -23,6 +23,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.databases import record_of
+from pynori.letters import to_lower
 from pynori.replication.relay import relay
 from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
@@ -53,7 +54,7 @@ async def start(request: Request) -> Response:
     await server.databases.until_made(request.database_name)
     task = _authorize_task(request, request.database_name)
     if forwarded := await _forward_to_responsible_node(
-        request, request.database_name, task, isFullBackup=str(is_full).lower()
+        request, request.database_name, task, isFullBackup=to_lower(str(is_full))
     ):
         if request.audit_line is not None:  # the log of that node has the outcome
             started = msgspec.json.decode(forwarded.body)
@@ -141,9 +142,9 @@ def _operation_response(request: Request, operation: Operation) -> Response:
 async def put_server_wide(request: Request) -> Response:
     """Create a server-wide backup task, or replace the one with the given name or `TaskId`."""
     definition = typed(request.json_object(), ExcludedDatabases=TEXTS)
-    tasks, name = _server_wide_tasks(request, ""), str(definition.get("Name")).lower()
+    tasks, name = _server_wide_tasks(request, ""), to_lower(str(definition.get("Name")))
     earlier = next(
-        (task for task in tasks if task["TaskId"] == definition.get("TaskId") or task["Name"].lower() == name), None
+        (task for task in tasks if task["TaskId"] == definition.get("TaskId") or to_lower(task["Name"]) == name), None
     )
     definition = with_day_matching(definition, earlier)
     return await _put(
@@ -194,4 +195,4 @@ def _server_wide_tasks(request: Request, name: str) -> list[dict[str, Any]]:
             f"the type of a server-wide task must be {BACKUP.name}, got {request.text('type')[:40]!r}"
         )
     tasks = request.server.state.tables["cluster"].get(SERVER_WIDE) or ()
-    return [task for task in tasks if not name or task["Name"].lower() == name.lower()]
+    return [task for task in tasks if not name or to_lower(task["Name"]) == to_lower(name)]

@@ -22,6 +22,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers import etl
 from pynori.http.handlers.databases import record_of
+from pynori.letters import to_lower
 from pynori.parts.fields import OBJECT, TEXT, TEXTS, typed
 from pynori.server.tasks.etl.kinds import CDC_SINK
 
@@ -59,7 +60,7 @@ async def put(request: Request) -> Response:
         if (state_name := earlier.stored.get(STATE_NAME) or earlier.name) != task["Name"]:
             task[STATE_NAME] = state_name
     for other in sinks:
-        if other is not earlier and str(other.stored.get(STATE_NAME)).lower() == task["Name"].lower():
+        if other is not earlier and to_lower(str(other.stored.get(STATE_NAME))) == to_lower(task["Name"]):
             raise InvalidArgument(f"the CDC sink '{other.name}' still keeps its state under this name")
     task |= {OWNER: group, "Postgres": {"PublicationName": names.publication, "SlotName": names.slot}}
     return await etl.define(request, CDC_SINK, task)

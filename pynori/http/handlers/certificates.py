@@ -14,6 +14,7 @@ from pynori.http.authentication.certificate_bodies import definition_of, given_e
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, field, json_response
 from pynori.http.handlers import tokens
+from pynori.letters import to_lower
 
 if TYPE_CHECKING:
     from pynori.http.authentication.certificate_registry import Registry
@@ -52,7 +53,7 @@ async def delete(request: Request) -> Response:
 
 def get(request: Request) -> Response:
     """Return all certificates, or those with the given `name` or `thumbprint`."""
-    server, name, wanted = request.server, request.text("name").lower(), request.text("thumbprint")
+    server, name, wanted = request.server, to_lower(request.text("name")), request.text("thumbprint")
     registrations = registry_of(request).all() if server.secured else []
     if wanted:
         registrations = [
@@ -62,7 +63,7 @@ def get(request: Request) -> Response:
         ]
         if not registrations:
             return Response(404)
-    registrations = [registration for registration in registrations if name in ("", registration.rights.name.lower())]
+    registrations = [registration for registration in registrations if name in ("", to_lower(registration.rights.name))]
     page = registrations[request.number("start", 0) :][: request.number("pagesize", len(registrations))]
     results = [registry_of(request).describe(registration, request.flag("metadataonly")) for registration in page]
     return json_response({

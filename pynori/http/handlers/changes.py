@@ -25,6 +25,7 @@ from pynori.http.core.access import ANYBODY, Caller
 from pynori.http.core.head import WEBSOCKET
 from pynori.http.core.request import Request
 from pynori.http.core.response import Upgrade, encode_json, field
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.server.base.operations import Operation
 from pynori.server.parts.changes.feed import NAME_SEPARATOR, ChangeFeed
@@ -65,7 +66,7 @@ def accept_handshake(request: Request) -> bytes:
 
 def parse_command(command: Command) -> tuple[bool, str, str | None]:
     """Return whether a command begins a watch, its subject and its name. Raises InvalidArgument."""
-    verb, _, subject = command.command.lower().partition("-")
+    verb, _, subject = to_lower(command.command).partition("-")
     if verb not in ("watch", "unwatch"):
         raise InvalidArgument(f"a command must begin with 'watch-' or 'unwatch-', got '{command.command[:40]}'")
     name = None if command.param is None else str(command.param)

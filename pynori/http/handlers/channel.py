@@ -11,6 +11,7 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, Upgrade, field
+from pynori.letters import to_lower
 from pynori.replication.outgoing import EXTERNAL, OPERATION
 from pynori.runtime.net.channel import UPGRADE
 
@@ -18,7 +19,7 @@ from pynori.runtime.net.channel import UPGRADE
 def open_channel(request: Request) -> Upgrade | Response:
     """Open a channel between nodes. It needs cluster admin; external replication needs database admin."""
     # Check this first, because merely accepting an operation may change this node.
-    if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
+    if to_lower(request.fields.get(b"upgrade", b"")) != UPGRADE.encode("ascii"):
         return Response(426, b"", field("Upgrade", UPGRADE), close=True)
     if request.caller.token_id:
         request.refuse("a channel between nodes needs a certificate, not a token")

@@ -16,6 +16,7 @@ from pynori.http.batch.agreement import is_supported
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, StreamResponse, close_chunks, settle
+from pynori.letters import to_lower
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.sharding.shards import Instance, Shards, together
@@ -25,14 +26,14 @@ CATCH_UP_CALL: Final = "apply transactions"
 
 async def run_confirmed(request: Request) -> Answer:
     """Serve a request when its database has all transactions that were committed before the request came."""
-    opened, _ = request.server.databases.look_up(request.database_name.lower())
+    opened, _ = request.server.databases.look_up(to_lower(request.database_name))
     is_strong = opened is not None and opened.strong is not None  # Its own barrier does the same.
     if request.database_name and request.may(Permission.READ) and not is_strong:
-        server, name = request.server, request.database_name.lower()
+        server, name = request.server, to_lower(request.database_name)
         await server.state.driver.read_barrier()
         index = server.state.raft_index
         shard_map = server.state.sharded.get(name)
-        if shard_map is not None and shard_map.name.lower() == name:
+        if shard_map is not None and to_lower(shard_map.name) == name:
             if await is_supported(server.state):  # older nodes do not take the call
                 shards = Shards(server.sharding.network, name)
                 return await shards.retrying(partial(_run_on_shards, request, shards, index))

@@ -32,6 +32,7 @@ from pynori.http.core.barriers import with_latest_record
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.databases.record_checks import (
@@ -398,10 +399,10 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
     last_backup = request.server.backups.last_success(name)
     info["BackupInfo"] = {"LastBackup": wire_time(last_backup)} if last_backup else None
     databases = request.server.databases
-    unloaded = databases.unloaded.get(name.lower())
+    unloaded = databases.unloaded.get(to_lower(name))
     try:
         # Listing a database does not count as using it, so this neither loads it nor keeps it loaded.
-        opened, _ = databases.look_up(name.lower())
+        opened, _ = databases.look_up(to_lower(name))
         statistics = unloaded.statistics if unloaded else (opened or databases.find(name)).database.statistics()
     except DatabaseNotRelevant:
         info["State"] = "offline (not on this node)"
@@ -646,7 +647,7 @@ async def load_sample(request: Request) -> Response:
     if request.flag("own"):
         await fill_sample(request.open_database().database)
         return Response(204)
-    kinds = {kind.strip().lower() for text in request.texts("operateontypes") for kind in text.split(",")}
+    kinds = {to_lower(kind.strip()) for text in request.texts("operateontypes") for kind in text.split(",")}
     wanted = (not kinds or kind_name in kinds for kind_name in ("indexes", "attachments", "revisiondocuments"))
     await load_shop(request.open_database(), *wanted)
     return Response(204)

@@ -22,6 +22,7 @@ from pynori.http.core.request import Handler, Request, Route
 from pynori.http.core.response import Answer, Reply, Response, etag_field, json_response, settle
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers import subscriptions
+from pynori.letters import to_lower
 
 NameOf = Callable[[Request], object]  # returns the name of the definition that a request changes
 
@@ -36,7 +37,7 @@ class Change(NamedTuple):
 def get(request: Request) -> Response:
     """Return the definition of a `kind`, which may need a `name`, and its version for a conditional change."""
     kinds = DATABASE_KINDS if request.database_name else SERVER_KINDS
-    kind_name = request.required("kind").lower()
+    kind_name = to_lower(request.required("kind"))
     kind = kinds.get(kind_name)
     if kind is None:
         raise InvalidArgument(f"'kind' must be one of {', '.join(kinds)}, got '{kind_name[:40]}'")
@@ -156,7 +157,7 @@ def server_wide_backup(request: Request) -> object:
         id, name = None, request.text("name")
     else:
         id, name = in_body("TaskId")(request), str(in_body("Name")(request))
-    by_name = (task["TaskId"] for task in tasks if task["Name"].lower() == name.lower())
+    by_name = (task["TaskId"] for task in tasks if to_lower(task["Name"]) == to_lower(name))
     return id if any(task["TaskId"] == id for task in tasks) else next(by_name, "")
 
 

@@ -10,6 +10,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import humane_size
+from pynori.letters import to_lower
 from pynori.limits import QUERY_WAIT_MS_MAX
 from pynori.runtime.system import resources
 
@@ -30,7 +31,7 @@ def is_loaded(request: Request) -> Response:
     """Tell whether the database `name` is loaded on this node. The request does not load it."""
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
-    opened, _ = request.server.databases.look_up(name.lower())
+    opened, _ = request.server.databases.look_up(to_lower(name))
     return json_response({"DatabaseName": name, "IsLoaded": opened is not None})
 
 

@@ -22,6 +22,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers import tasks
 from pynori.http.handlers.databases import record_of
+from pynori.letters import to_lower
 from pynori.parts.fields import OBJECT, SWITCH, TEXT, typed
 from pynori.server.databases.ongoing import known_task, named, task_type
 from pynori.server.tasks.etl.kinds import OUTGOING_KINDS, EtlKind, OutgoingKind, etl_task_named, etl_tasks
@@ -87,7 +88,7 @@ async def test(request: Request) -> Response:
 
 def _outgoing_kind(etl_type: object) -> OutgoingKind:
     for kind in OUTGOING_KINDS:
-        if kind.string_type.lower() == str(etl_type).lower():
+        if to_lower(kind.string_type) == to_lower(str(etl_type)):
             return kind
     type_names = ", ".join(kind.string_type for kind in OUTGOING_KINDS)
     raise InvalidArgument(
@@ -131,7 +132,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
 
     def prepare(record: Record) -> None:
         for _, other in etl_tasks(record):
-            if other.name.lower() == task["Name"].lower() and other.id != replaced_id:
+            if to_lower(other.name) == to_lower(task["Name"]) and other.id != replaced_id:
                 raise InvalidArgument(f"an ETL task named '{other.name}' already exists")
         earlier = known_task(record, task_type(kind.name), replaced_id).stored if replaced_id else {}
         if earlier:  # RavenDB's clients expect a higher id after an update
@@ -229,11 +230,11 @@ async def statistics(request: Request) -> Response:
     With `lag=false` the lag is not measured again, which takes some milliseconds for a large backlog.
     """
     record, etl = record_of(request), request.server.databases.find(request.database_name).etl
-    wanted = {name.lower() for name in request.texts("name")}
+    wanted = {to_lower(name) for name in request.texts("name")}
     results = []
     urls = request.node_urls()
     for kind, task in etl_tasks(record):
-        if wanted and task.name.lower() not in wanted:
+        if wanted and to_lower(task.name) not in wanted:
             continue
         pipelines = [pipeline for pipeline in etl.pipelines() if pipeline.id == task.id]
         if request.flag("lag", True):

@@ -19,6 +19,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import JSON, Answer, StreamResponse, encode_json, json_response
 from pynori.http.handlers.collections import PREVIEW_ROWS_MAX
 from pynori.http.handlers.queries import CSV, execute, plan_request_now, query_in_body
+from pynori.letters import to_lower
 from pynori.limits import FREQUENT_VALUES_DOCUMENTS_MAX
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.plan.parsing import parsed
@@ -73,7 +74,7 @@ def export(request: Request) -> Answer:
     database = request.open_database().database
     name = request.text("name")
     count = request.number("pagesize", PAGE_SIZE_MAX, 0, PAGE_SIZE_MAX)
-    form = validate_format(request.text("format", "json").lower())
+    form = validate_format(to_lower(request.text("format", "json")))
 
     def read(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         scan = snapshot.of_collection(name, count=count, descending=True) if name else snapshot.recent(count=count)

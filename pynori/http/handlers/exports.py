@@ -18,6 +18,7 @@ from pynori.errors import InvalidArgument, from_engine
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
 from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream, up_to_limit
+from pynori.letters import to_lower
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
 from pynori.server.databases.open_database import OpenDatabase
@@ -71,7 +72,7 @@ async def post_extensions(request: Request) -> Response:
 
 def documents(request: Request) -> Response | StreamResponse:
     """Return documents as a stream, in the order of their ids."""
-    form = request.text("format", "json").lower()
+    form = to_lower(request.text("format", "json"))
     if form not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
     database = request.open_database().database

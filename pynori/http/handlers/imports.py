@@ -28,6 +28,7 @@ from pynori.importer.resume import Place, digest
 from pynori.importer.rows import BrokenFile
 from pynori.importer.run import Counts, run_import
 from pynori.importer.source import PulledStream, Source
+from pynori.letters import to_lower
 from pynori.server.base.operations import Operation
 from pynori.server.services.imports import LocalTarget, LoopCalls
 
@@ -106,7 +107,9 @@ class Upload:
                     self.rejected.close()
                     return json_response(preview(reader, self._stored_collection))
                 file_identity = name or self._cover.hide(reader.first_row())
-                stem = digest(plain_name(self._request.database_name).lower(), self._options.collection, file_identity)
+                stem = digest(
+                    to_lower(plain_name(self._request.database_name)), self._options.collection, file_identity
+                )
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
         except BrokenFile as error:
             stored = (

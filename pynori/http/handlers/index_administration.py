@@ -8,6 +8,7 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.indexes.index import Index
+from pynori.letters import to_lower
 
 
 def start(request: Request) -> Response:
@@ -33,7 +34,7 @@ def stop(request: Request) -> Response:
 def chosen(request: Request) -> list[Index]:
     """The indexes that `name` or `type` (map or map-reduce) selects."""
     indexes = request.open_database().indexes
-    name, kind = request.text("name"), request.text("type").lower()
+    name, kind = request.text("name"), to_lower(request.text("type"))
     if name and kind:
         raise InvalidArgument("Query string value 'name' and 'type' cannot be given together.")
     if name:

@@ -16,6 +16,7 @@ from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import LISTS_KEY, term_text
 from pynori.indexes.fields import DOCUMENT_ID_FIELD
 from pynori.indexes.index import Index
+from pynori.letters import to_lower
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
 from pynori.queries.facts import etag_number
 from pynori.runtime.scheduling import gil
@@ -73,7 +74,7 @@ async def delete(request: Request) -> Response:
 async def reset(request: Request) -> Response:
     """Rebuild an index. With `mode=SideBySide`, it serves queries until the new one has caught up."""
     name = request.required("name")
-    mode = request.text("mode").lower()
+    mode = to_lower(request.text("mode"))
     if mode not in ("", "inplace", "sidebyside"):
         request.refuse_value("mode", "must be InPlace or SideBySide")
     await request.open_database().indexes.reset(name, side_by_side=mode == "sidebyside")
@@ -105,9 +106,9 @@ def history(request: Request) -> Response:
 def rolling(request: Request) -> Response:
     """Return the progress of the rolling deployment of one index, or of all, on each node."""
     deployments = request.open_database().record["RollingIndexes"]
-    name = request.text("name").lower()
+    name = to_lower(request.text("name"))
     return json_response(
-        {"RollingIndexes": {key: deployment for key, deployment in deployments.items() if name in ("", key.lower())}}
+        {"RollingIndexes": {key: deployment for key, deployment in deployments.items() if name in ("", to_lower(key))}}
     )
 
 
@@ -158,7 +159,7 @@ def terms_of(index: Index, snapshot: IndexSnapshot, field_name: str, after: str,
 def find_field(snapshot: IndexSnapshot, name: str) -> IndexField | None:
     """Return the field of a name, in any case."""
     return snapshot.field(name) or next(
-        (field for field in snapshot.fields() if field.name.lower() == name.lower()), None
+        (field for field in snapshot.fields() if to_lower(field.name) == to_lower(name)), None
     )
 
 

@@ -15,6 +15,7 @@ from pynori.errors import BadRequest, InvalidArgument, KeyMissing, NoLeader, Pyn
 from pynori.http.core.access import KEYS, NAMESPACE_PREFIX, Caller, Permission
 from pynori.http.core.request import ANY_ETAG, Request
 from pynori.http.core.response import PACKED, Deferred, Response, etag_field, json_response
+from pynori.letters import to_lower
 from pynori.rpc.json_forms import Versioned, entry_form, text_form, version_form
 
 if TYPE_CHECKING:
@@ -215,7 +216,7 @@ def _take_parameter(request: Request, name: str) -> bytes:
     It need not be UTF-8, and `Request.query` would refuse it then.
     """
     pairs = request.query_text.split("&")
-    matching = [pair for pair in pairs if pair.lower().startswith(f"{name}=")]
+    matching = [pair for pair in pairs if to_lower(pair).startswith(f"{name}=")]
     request.query_text = "&".join(pair for pair in pairs if pair not in matching[:1])
     return unquote_to_bytes(matching[0].partition("=")[2].replace("+", " ")) if matching else b""
 

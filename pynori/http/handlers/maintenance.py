@@ -23,6 +23,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record, record_of, refuse_sharded
 from pynori.http.handlers.tasks import mentors_of
+from pynori.letters import to_lower
 from pynori.replication.relay import relay
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.journal_folders import journal_folder, move_journals
@@ -113,7 +114,7 @@ async def recover(request: Request) -> Response:
     if tag not in server.state.records.instances(name):
         raise InvalidArgument(f"node '{tag[:40]}' has no instance of {describe_group(name)}")
     if tag != server.node_tag:
-        query = {"name": name, "node": tag, "force": str(force).lower(), "dry-run": str(is_dry_run).lower()}
+        query = {"name": name, "node": tag, "force": to_lower(str(force)), "dry-run": to_lower(str(is_dry_run))}
         return await _pass_on(request, tag, "POST", "/admin/databases/recover", query)
     losses = [await server.strong_recovery.recover(name, force, is_dry_run)]
     request.note(losses=losses)
@@ -136,7 +137,7 @@ async def on_node(request: Request) -> Response:
     requests: dict[str, tuple[str, str, dict[str, str]]] = {
         "checkpoint": ("POST", path, {}),
         "journals": ("PUT", path, {"folder": request.text("folder")}),
-        "repair": ("POST", "/admin/databases/repair", {"name": name, "force": str(request.flag("force")).lower()}),
+        "repair": ("POST", "/admin/databases/repair", {"name": name, "force": to_lower(str(request.flag("force")))}),
     }
     if action not in requests:
         raise InvalidArgument(f"'action' must be one of {', '.join(requests)}, got '{action[:40]}'")

@@ -10,6 +10,7 @@ from pynori.errors import DatabaseDoesNotExist, InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, field, json_response
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import ALL_DATABASES
 from pynori.server.monitor.alerts import merged
@@ -31,7 +32,7 @@ async def alerts(request: Request) -> Response:
 
 async def dismiss(request: Request) -> Response:
     """Dismiss the alert `id` until its problem comes back. It needs an operator, or the admin of its database."""
-    id = request.required("id").lower()
+    id = to_lower(request.required("id"))
     _, visible = await _visible_alerts(request)
     alert = next((candidate for candidate in visible if candidate["Id"] == id), None)
     if alert is None:
@@ -103,7 +104,7 @@ async def requests(request: Request) -> Response:
 
 async def logs(request: Request) -> Response:
     """Return the recent log lines since the cursor `after`, from `level` up."""
-    level = request.text("level").lower() or "trace"
+    level = to_lower(request.text("level")) or "trace"
     if level not in log.LEVELS:
         raise InvalidArgument(f"'level' must be one of {', '.join(log.LEVELS)}, got '{level[:40]}'")
     return await _report(request, "logs", level=level, after=_cursor(request))

@@ -22,6 +22,7 @@ from pynori.http.core.response import JSON, Answer, Reply, Response, StreamRespo
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stream import as_async, close_chunks, read_ahead
 from pynori.http.handlers import documents
+from pynori.letters import to_lower
 from pynori.limits import (
     LOOP_BODY_SIZE_BYTES_MAX,
     MULTI_GET_REQUESTS_MAX,
@@ -214,7 +215,7 @@ def inner_request(outer: Request, entry: Entry) -> Request:
     route, database_name = listener.find(method, path)
     if route.handler is post or route.body is STREAM or route.operation == "attachment":
         raise InvalidArgument(f"a multi-get cannot contain {method} {path}")
-    if database_name != outer.database_name and database_name.lower() != outer.database_name.lower():
+    if database_name != outer.database_name and to_lower(database_name) != to_lower(outer.database_name):
         raise InvalidArgument("all requests of a multi-get must be for the database of its URL")
     body = b"" if entry.content == NULL else bytes(entry.content)
     if body and body[0] == QUOTE:
@@ -228,7 +229,7 @@ def inner_request(outer: Request, entry: Entry) -> Request:
 
 def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]:
     """Return the headers of an inner request with lower-case names, without a cached 404 that the client cannot use."""
-    lowered = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
+    lowered = {to_lower(name).encode(): str(value).encode() for name, value in fields.items() if value is not None}
     is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in lowered.get(b"if-none-match", b"")
     if is_known_as_missing and not accepts_304_for_missing(outer.fields):
         del lowered[b"if-none-match"]

@@ -51,6 +51,7 @@ from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.spooled_tables import SpooledTable
+from pynori.letters import to_lower
 from pynori.queries import by_query
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
@@ -111,7 +112,7 @@ def post(request: Request) -> Reply:
     metadata_only = is_metadata_only(request.query_text)
     if metadata_only is None:
         return run_with_any_options(request, request.body, RESULTS)
-    wants_names = "addtimeseriesnames=true" in request.query_text.lower().split("&")
+    wants_names = "addtimeseriesnames=true" in to_lower(request.query_text).split("&")
     return run_query(request, request.body, USUAL_FLAGS[metadata_only, wants_names, False], RESULTS)
 
 
@@ -346,7 +347,7 @@ def with_flags(request: Request, query: QueryRequest) -> QueryRequest:
 
 
 def flags_of(request: Request) -> Flags:
-    debug = request.text("debug").lower()
+    debug = to_lower(request.text("debug"))
     if debug not in ("", "entries", "explain"):
         raise InvalidArgument(f"the query parameter 'debug' must be entries or explain, got '{debug[:40]}'")
     metadata_only = request.flag("metadataonly")
@@ -530,7 +531,7 @@ def stream_pieces(
 
 def stream_format(request: Request) -> str:
     """Return json, jsonl or csv."""
-    form = request.text("format", "json").lower()
+    form = to_lower(request.text("format", "json"))
     if form not in ("json", "jsonl", "csv"):
         raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
     return form

@@ -16,6 +16,7 @@ from pynori.http.core.response import Response, etag_field, field, json_response
 from pynori.http.handlers.patch_effects import document_changes, extension_changes
 from pynori.http.handlers.patches import patch_answer
 from pynori.http.handlers.queries import plan_request
+from pynori.letters import to_lower
 from pynori.limits import BY_QUERY_BATCH
 from pynori.queries import by_query
 from pynori.queries.plan.parsing import parsed
@@ -31,7 +32,7 @@ PREVIEWED_IDS_MAX = 100
 def start(request: Request) -> Response:
     """Redirect a browser to the Studio."""
     # The address is relative, so that it holds behind a proxy that serves the node below a path.
-    folder = request.url.partition("?")[0].rpartition("/")[0].lower()
+    folder = to_lower(request.url.partition("?")[0].rpartition("/")[0])
     return Response(302, fields=field("Location", START.removeprefix(folder).removeprefix("/")))
 
 

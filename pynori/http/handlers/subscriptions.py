@@ -13,6 +13,7 @@ from pynori.errors import SubscriptionDoesNotExist
 from pynori.http.core.consumers import require_control
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
+from pynori.letters import to_lower
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.subscriptions.definitions import CONSUMERS, Entry, shown
 
@@ -179,7 +180,7 @@ def _changed(request: Request, entry: Entry) -> Response:
 
 def _task(request: Request, store: ClusterSubscriptions, entry: Entry) -> dict[str, Any]:
     server, node = request.server, store.responsible(entry)
-    opened, _ = server.databases.look_up(request.database_name.lower())
+    opened, _ = server.databases.look_up(to_lower(request.database_name))
     is_active = opened is not None and opened.subscriptions.has_workers(entry["SubscriptionName"])
     url = request.node_urls().get(node)
     return shown(entry) | {

@@ -20,6 +20,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers import subscriptions
 from pynori.http.handlers.databases import record_of
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.server.databases.ongoing import (
     BACKUP,
@@ -151,7 +152,7 @@ async def define(
 
 def mentors_of(request: Request, record: Record) -> list[str]:
     """Return the nodes that can be the mentor of a task. In a sharded database, shards elsewhere ignore it."""
-    shard_map = request.server.state.sharded.maps.get(record["DatabaseName"].lower())
+    shard_map = request.server.state.sharded.maps.get(to_lower(record["DatabaseName"]))
     return list(Topology.of_record(record).members) if shard_map is None else shard_map.nodes()
 
 

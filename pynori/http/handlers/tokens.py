@@ -16,6 +16,7 @@ from pynori.http.authentication.token_callers import bearer_token
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, encode_json, field, json_response
+from pynori.letters import to_lower
 from pynori.replication.relay import relay
 from pynori.runtime.reporting.log import mask_tokens
 from pynori.runtime.time.clock import wire_time
@@ -59,7 +60,7 @@ async def create(request: Request) -> Response:
 def list_all(request: Request) -> Response:
     """Return all tokens by name, without their secrets."""
     server = request.server
-    tokens = sorted(server.state.tokens.all(), key=lambda token: token.rights.name.lower())
+    tokens = sorted(server.state.tokens.all(), key=lambda token: to_lower(token.rights.name))
     return json_response({"Results": [describe(server, token) for token in tokens], "IsSecured": server.secured})
 
 

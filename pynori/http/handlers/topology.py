@@ -18,6 +18,7 @@ from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, P
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
+from pynori.letters import to_lower
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
 from pynori.server.databases.open_database import OpenDatabase
@@ -79,7 +80,7 @@ def database(request: Request) -> Response:
 
 def _put_leader_first(request: Request, name: str, nodes: list[dict[str, Any]]) -> None:
     """Reorder the nodes while the first is down. Otherwise it leads or soon will, and clients keep the list."""
-    opened, _ = request.server.databases.look_up(name.lower())
+    opened, _ = request.server.databases.look_up(to_lower(name))
     if opened is None or opened.strong is None or not nodes:
         return
     if not request.server.sharding.network.is_reachable(nodes[0]["ClusterTag"]):

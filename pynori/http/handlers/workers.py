@@ -10,6 +10,7 @@ from pynori.errors import Forbidden, Overloaded
 from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, Upgrade, field
+from pynori.letters import to_lower
 from pynori.runtime.net.channel import UPGRADE
 from pynori.server.server import Server
 from pynori.server.sharding.subscription_workers import ShardedSubscriptions
@@ -18,7 +19,7 @@ from pynori.subscriptions.connection import Served, WorkerConnection
 
 def connect(request: Request) -> Upgrade | Response:
     """Upgrade the connection to the protocol of subscription workers."""
-    if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
+    if to_lower(request.fields.get(b"upgrade", b"")) != UPGRADE.encode("ascii"):
         return Response(426, b"", field("Upgrade", UPGRADE), close=True)
     workers = request.listener.workers
     if workers is None or len(workers) >= limits.CONNECTIONS_MAX:
@@ -30,12 +31,12 @@ async def find_subscriptions(server: Server, database: str) -> Served:
     """Return the subscriptions of the database that a worker names, which is loaded if necessary."""
     name = one_spelling(database)
     databases = server.databases
-    if databases.look_up(name.lower())[0] is None:
+    if databases.look_up(to_lower(name))[0] is None:
         await databases.catch_up(name)
     if (shard_map := server.state.sharded.get(name)) is not None:
         shards = server.sharding.shards(shard_map.name)
         return ShardedSubscriptions(shards, server.state, server.sharding.deliveries, server.clock)
-    if databases.look_up(name.lower())[0] is None:
+    if databases.look_up(to_lower(name))[0] is None:
         await databases.loading.load(name)
     return databases.find(name).subscriptions
 
@@ -55,6 +56,6 @@ class _UpgradedWorker(WorkerConnection):
         super().connection_made(transport)
 
     def _require_own_database(self, database: str) -> ConsumerCheck:
-        if one_spelling(database).lower() != self._database_name.lower():
+        if to_lower(one_spelling(database)) != to_lower(self._database_name):
             raise Forbidden(f"this connection was opened for the database '{self._database_name}'")
         return ConsumerCheck(self._request)

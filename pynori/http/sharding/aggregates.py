@@ -18,6 +18,7 @@ from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.queries import MERGED, body_for_url
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import catch_up_for
+from pynori.letters import to_lower
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.plan.planner import selects_by_terms
@@ -68,7 +69,7 @@ def _is_aggregate(orchestrator: Orchestrator, query: Query) -> bool | None:
 
 def is_map_reduce(orchestrator: Orchestrator, index_name: str) -> bool | None:
     """Return whether an index has a reduce, or None if this node knows no index of that name."""
-    name = index_name.lower().removeprefix("replacementof/")
+    name = to_lower(index_name).removeprefix("replacementof/")
     for table in orchestrator.request.server.state.definitions.index_tables(orchestrator.map.record_name):
         if (known := find_name(table, name)) is not None:
             return bool(table[known].get("Reduce") or table[known].get("GroupByFields"))

@@ -23,6 +23,7 @@ from pynori.http.sharding import aggregates, by_query, listings
 from pynori.http.sharding import query_responses as responses
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_responses import Pieces, open_query, respond
+from pynori.letters import to_lower
 from pynori.limits import BY_QUERY_BATCH, FREQUENT_VALUES_DOCUMENTS_MAX, QUERY_PIECES_SIZE_BYTES
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
@@ -110,7 +111,7 @@ async def export(orchestrator: Orchestrator) -> Answer:
 
     request = orchestrator.request
     count = request.number("pagesize", PAGE_SIZE_MAX, 0, PAGE_SIZE_MAX)
-    form = validate_format(request.text("format", "json").lower())
+    form = validate_format(to_lower(request.text("format", "json")))
 
     async def read() -> AsyncGenerator[list[bytes], None]:
         batch: list[bytes] = []

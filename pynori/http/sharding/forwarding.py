@@ -37,6 +37,7 @@ from pynori.http.core.response import (
     settle,
 )
 from pynori.http.core.stream import gather
+from pynori.letters import to_lower
 from pynori.limits import MIB
 from pynori.runtime.net.calls import Items, Pending, Streamed
 from pynori.runtime.scheduling import gil
@@ -178,7 +179,7 @@ def describe_caller(caller: Caller, database_name: str) -> tuple[Any, ...]:
 
 
 def caller_of(group: str, server: int, held: int, id: str, name: str, token_id: str, is_proxied: bool) -> Caller:
-    databases = {plain_name(group).lower(): Permission(held)}
+    databases = {to_lower(plain_name(group)): Permission(held)}
     return Caller(Permission(server), databases, id, name, token_id=token_id, is_proxied=is_proxied)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from operator import itemgetter
 from typing import Any, Final
 
+from pynori.letters import to_lower
 from pynori.limits import INDEX_ERRORS_KEPT_MAX
 
 Reports = Mapping[int, Any]
@@ -60,7 +61,7 @@ def _by_index(reports: Reports, member: str = "Results") -> Iterable[dict[int, A
     indexes: dict[str, dict[int, Any]] = {}
     for number, report in reports.items():
         for index in report[member]:
-            indexes.setdefault(index["Name"].lower(), {})[number] = index
+            indexes.setdefault(to_lower(index["Name"]), {})[number] = index
     return [indexes[name] for name in sorted(indexes)]
 
 

@@ -31,6 +31,7 @@ from pynori.http.core.response import JSON_LINES, Answer, Response, StreamRespon
 from pynori.http.core.stream import PAGE_SIZE_MAX, counts_for_limit, read_ahead
 from pynori.http.handlers import collections, replication
 from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Streamed, close_items
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -241,7 +242,7 @@ async def documents(
 
 
 async def stream(orchestrator: Orchestrator) -> Answer:
-    format = orchestrator.request.text("format", "json").lower()
+    format = to_lower(orchestrator.request.text("format", "json"))
     if format not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{format[:40]}'")
     limit = orchestrator.request.number(LIMIT_KEY, 0) if LIMIT_KEY in orchestrator.request.query else None

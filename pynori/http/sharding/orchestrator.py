@@ -27,6 +27,7 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stream import read_whole
 from pynori.http.sharding import forwarding
 from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
+from pynori.letters import to_lower
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
 
 _PREFERRED: Final = PREFERRED_FIELD.lower().encode()
@@ -59,7 +60,7 @@ class Orchestrator:
             node = self.shards.preferred_node(shard)
             if node != network.node_tag:
                 reachable += [shard] if network.is_reachable(node) else []
-            elif (opened := look_up(shard.name.lower())[0]) is not None and not opened.disk_failure:
+            elif (opened := look_up(to_lower(shard.name))[0]) is not None and not opened.disk_failure:
                 return shard
         return (reachable or shards)[0]
 
@@ -204,7 +205,7 @@ class Rule:
         handler.
         """
         if SEPARATOR in request.database_name:
-            opened, _ = request.listener.server.databases.look_up(request.database_name.lower())
+            opened, _ = request.listener.server.databases.look_up(to_lower(request.database_name))
             if self.is_gated and opened is not None and opened.shard.instance is not None:
                 opened.shard.instance.admit()
                 if _PREFERRED in request.fields:
@@ -222,7 +223,7 @@ class Rule:
 
     def begin(self, request: Request, is_repeated: bool) -> Reply:
         """Make one attempt with the present map."""
-        shard_map = request.listener.sharded[request.database_name.lower()]
+        shard_map = request.listener.sharded[to_lower(request.database_name)]
         if shard_map.is_disabled and request.route.loads:
             raise DatabaseDisabled(f"The database '{shard_map.name}' is disabled")
         if request.query_text and SHARD_NUMBER in request.query:
@@ -252,7 +253,7 @@ async def _after_move(request: Request) -> Answer:
     assert isinstance(rule, Rule)
 
     async def attempt() -> Answer:
-        if request.database_name.lower() not in request.listener.sharded:  # deleted, or its conversion was cancelled
+        if to_lower(request.database_name) not in request.listener.sharded:  # deleted, or its conversion was cancelled
             return await settle(request.route.call(request, True))
         return await settle(rule.begin(request, is_repeated=True))
 

@@ -14,6 +14,7 @@ from datetime import datetime
 
 import msgspec
 
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
 
@@ -57,7 +58,7 @@ def parser_of(kind: str, spelling: Spelling, *, is_declared: bool = False) -> Pa
         return functools.partial(_number, spelling.decimal, is_declared)
     if kind == "boolean":
         truths = _DECLARED_TRUTHS if is_declared else _TRUTHS
-        return lambda text: truths.get(text.lower()) or _SPELLED_TRUTHS.get(text)
+        return lambda text: truths.get(to_lower(text)) or _SPELLED_TRUTHS.get(text)
     if kind == "date":
         return functools.partial(_date, spelling.date_formats or ("iso",))
     return _object_id if kind == "objectid" else functools.partial(_json, is_declared)

@@ -18,6 +18,7 @@ from pynori.importer.rows import BrokenFile, batches, excerpt, too_long
 from pynori.importer.tables.records import Record, TextCell
 from pynori.importer.tables.values import iso_moment
 from pynori.importer.tables.xlsx import Cell, SheetPart, Workbook
+from pynori.letters import to_lower
 from pynori.runtime.time.timestamps import parse_timestamp
 
 _ESCAPED = re.compile(r"_x(00[01][0-9A-F]|005F)_")  # a control character, or the underscore of such a text
@@ -41,7 +42,7 @@ class _Format(NamedTuple):
 
     @classmethod
     def of(cls, code: str) -> _Format:
-        bare = _LITERALS.sub("", code[:255]).lower()  # Excel allows no longer ones
+        bare = to_lower(_LITERALS.sub("", code[:255]))  # Excel allows no longer ones
         is_date = is_date_format(code[:255]) or bool(re.match("g+e+(?![a-z])", bare))  # the year of a Japanese era
         digits = len(bare) if re.fullmatch("00+", code) else 0
         return cls(is_date, "h" in bare, is_date and is_timedelta_format(code[:255]), digits)

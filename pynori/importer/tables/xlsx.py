@@ -19,6 +19,7 @@ from openpyxl.utils.cell import column_index_from_string
 
 from pynori import limits
 from pynori.importer.rows import BrokenFile, too_long
+from pynori.letters import to_lower
 
 Attributes = dict[str, str]
 ROWS_MAX, COLUMNS_MAX = 1_048_576, 16_384  # Excel's own limits
@@ -48,7 +49,7 @@ class Workbook:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._archive = zipfile.ZipFile(file)
-        self._parts = {part.filename.replace("\\", "/").lower(): part for part in self._archive.infolist()}
+        self._parts = {to_lower(part.filename.replace("\\", "/")): part for part in self._archive.infolist()}
         self._held_bytes = 0
         main = dict(self._relationships("").values()).get("officeDocument", "xl/workbook.xml")
         if main.endswith(".bin"):
@@ -91,7 +92,7 @@ class Workbook:
         folder, name = posixpath.split(path)
         related = {}
         for _, element in self._elements(posixpath.join(folder, "_rels", f"{name}.rels"), "Relationships/Relationship"):
-            target = posixpath.normpath(posixpath.join("/", folder, element["Target"].replace("\\", "/")))[1:].lower()
+            target = to_lower(posixpath.normpath(posixpath.join("/", folder, element["Target"].replace("\\", "/")))[1:])
             related[element["Id"]] = (
                 element["Type"].rpartition("/")[2],
                 target if target in self._parts else unquote(target),

@@ -22,6 +22,7 @@ from pynori_core.plans import counts_by_value
 from pynori_core.scoring import TellingWords, add_column, add_where, count_tokens, texts_by_name
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.limits import JSON_DEPTH_MAX, QUERY_LIKE_POSTINGS_MAX, QUERY_LIKE_TERMS_MAX, QUERY_LIKE_TOKENS_MAX
 from pynori.queries.json_text import strict
 from pynori.queries.match.entries import Column, Ids, as_set, filled
@@ -96,7 +97,7 @@ def stop_words_of(document: Mapping[str, Any] | None, id: str) -> frozenset[str]
     """The words of a document `{StopWords: [...]}`, without regard to case."""
     if document is None:
         raise InvalidQuery(f"the stop words document '{id}' does not exist")
-    return frozenset(word.lower() for word in Options(document, f"the stop words '{id}'").texts("StopWords"))
+    return frozenset(to_lower(word) for word in Options(document, f"the stop words '{id}'").texts("StopWords"))
 
 
 # ---------------------------------------------------------------- the source
@@ -196,7 +197,7 @@ def best_words(rated: TellingWords, options: LikeOptions) -> list[tuple[int, str
 
 
 def _is_noise(token: str, options: LikeOptions, stop_words: frozenset[str]) -> bool:
-    if len(token) < options.word_length_min or token.lower() in stop_words:
+    if len(token) < options.word_length_min or to_lower(token) in stop_words:
         return True
     return options.word_length_max > 0 and len(token) > options.word_length_max
 

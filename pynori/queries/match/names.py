@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from pynori.errors import FieldNotIndexed, InvalidQuery
 from pynori.indexes.entries import BOOST
+from pynori.letters import to_lower
 from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.plan.requirements import vector_name, vector_path
 from pynori.rql.ast import Expression, Path, Query, as_path
@@ -81,16 +82,16 @@ class IndexNames:
     def _find_otherwise(self, text: str) -> IndexField | None:
         """The field that another spelling of the path names."""
         if self._lowered is None:
-            self._lowered = {field.name.lower(): field for field in self._fields.values()}
+            self._lowered = {to_lower(field.name): field for field in self._fields.values()}
         spellings = (text, text.replace("[]", "").replace(".", "_"))
         for spelling in spellings:
-            index_field = self._fields.get(spelling) or self._lowered.get(spelling.lower())
+            index_field = self._fields.get(spelling) or self._lowered.get(to_lower(spelling))
             if index_field is not None:
                 return index_field
         if self._declared is None:
             return None
-        declared_names = {name.lower() for name in self._declared}
-        if not any(spelling.lower() in declared_names for spelling in spellings):
+        declared_names = {to_lower(name) for name in self._declared}
+        if not any(to_lower(spelling) in declared_names for spelling in spellings):
             raise FieldNotIndexed(
                 f"The field '{text}' is not indexed, cannot query/sort on fields that are not indexed"
             )

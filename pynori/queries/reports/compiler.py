@@ -12,6 +12,7 @@ from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.scan_plans import ONE, REPORT_FUNCTION, ScanPlan, Tree
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
+from pynori.letters import to_lower
 from pynori.queries.reports.expressions import RowScope, Scope, check_argument_count
 from pynori.queries.reports.names import Names, is_aggregate
 from pynori.queries.reports.where import WhereScope
@@ -210,7 +211,7 @@ class _Compiler(Scope):
         return self._plan.keys.index(tree) if tree in self._plan.keys else None
 
     def _aggregate(self, call: Call) -> Tree:
-        name = call.name.lower()
+        name = to_lower(call.name)
         column_for = self._plan.column_for
         check_argument_count(call, *REPORT_AGGREGATES[name])
         if name == "count":

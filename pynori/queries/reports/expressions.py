@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from pynori.documents.scan_plans import DOCUMENT, LENGTH_MAX, TIME_PARTS, Tree, position_in
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.limits import RQL_DEPTH_MAX
 from pynori.queries.reports.values import decimal_of, from_json, ticks_of, to_json
 from pynori.queries.values import FUNCTIONS, Values
@@ -66,7 +67,7 @@ class Scope(ABC):
             return tree
         if isinstance(node, Call) and node.name in OPERATORS:
             return node.name, *map(self.value, node.arguments)
-        if not isinstance(node, Call) or (name := node.name.lower()) not in REPORT_VALUES:
+        if not isinstance(node, Call) or (name := to_lower(node.name)) not in REPORT_VALUES:
             raise InvalidQuery(f"a report cannot compute {format_expression(node):.100} here")
         check_argument_count(node, *REPORT_VALUES[name])
         if name in TIME_PARTS:

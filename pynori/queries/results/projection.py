@@ -16,6 +16,7 @@ import msgspec
 from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import count_field, sum_field
+from pynori.letters import to_lower
 from pynori.queries import values
 from pynori.queries.dependencies import script_facts
 from pynori.queries.json_text import (
@@ -321,12 +322,12 @@ class Fields:
         if path is None:
             raise InvalidQuery("a query with group by can select only keys, count() and sum()")
         text = path.without(self._alias).text
-        lowered = text.lower()
+        lowered = to_lower(text)
 
         def get(row: Row) -> bytes:
             value = row.fields.get(text)
             if value is None:
-                value = next((candidate for name, candidate in row.fields.items() if name.lower() == lowered), None)
+                value = next((candidate for name, candidate in row.fields.items() if to_lower(name) == lowered), None)
             return NULL if value is None else bytes(value)
 
         return get

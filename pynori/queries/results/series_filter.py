@@ -25,6 +25,7 @@ from pynori_core.series import order_cells
 from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.times import bound_of, offset_of
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.limits import SERIES_CHUNK_ENTRIES
 from pynori.queries.json_text import decode, split_part
 from pynori.queries.values import Values
@@ -66,7 +67,7 @@ class EntryScope:
         self._values = values
         self._bound = bound
         self._offset_ms = 0 if query.offset is None else offset_of(values.of(query.offset))
-        self._named = [name.lower() for name in named]
+        self._named = [to_lower(name) for name in named]
 
         def loaded(tag: str | None) -> Any:
             document = series.snapshot.get(tag) if tag else None
@@ -165,7 +166,7 @@ class EntryScope:
 
     def _entry_path(self, node: Expression) -> str:
         """Return an unquoted path in lower case and without the alias, such as "timestamp", or "" for anything else."""
-        return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
+        return to_lower(node.without(self._query.alias).text) if isinstance(node, Path) and not node.quoted else ""
 
     def _operand(self, node: Expression, word: str, is_time: bool = False) -> Column | TagValue:
         """Return one side of a comparison, given its `_entry_path`. `is_time`: it is compared with the timestamp."""

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, SelectField
 
@@ -42,7 +43,7 @@ def aggregations_of(selected: Sequence[SelectField], values: Values) -> Aggregat
     if not selected:
         members += [AGGREGATIONS[name] for name in UNASKED]
     for call in (field.expression for field in selected):
-        name = OTHER_NAMES.get(call.name.lower(), call.name.lower()) if isinstance(call, Call) else ""
+        name = OTHER_NAMES.get(call.name.lower(), to_lower(call.name)) if isinstance(call, Call) else ""
         if isinstance(call, Call) and name == "percentile":
             percent = values.number(call.arguments[0], "a percentile") if len(call.arguments) == 1 else 0
             if not 0 < percent <= 100 or "Percentile" in members:

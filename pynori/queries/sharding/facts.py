@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.index import IndexStore, Matches
 
+from pynori.letters import to_lower
 from pynori.queries.match.entries import NOTHING
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.indexed import IndexedQuery
@@ -128,7 +129,7 @@ class ShardNames(IndexNames):
 
     def _find_otherwise(self, text: str) -> IndexField | None:
         field = super()._find_otherwise(text)
-        if field is None or field.name.lower() != text.lower():
+        if field is None or to_lower(field.name) != to_lower(text):
             return field
         may_exist = self._declared is None or text in self._declared
         return None if may_exist and self._totals.ask(f"{FIELD} {text}") else field

@@ -15,6 +15,7 @@ import re
 import unicodedata
 from pathlib import Path
 
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.system import host
 
@@ -23,7 +24,7 @@ _DIGEST = re.compile(r"~[0-9a-f]{8}$")  # No name of a database has a tilde.
 
 def fold(name: str) -> str:
     """Return a key that is equal for all names that some file system takes for one."""
-    decomposed = unicodedata.normalize("NFD", name.lower())
+    decomposed = unicodedata.normalize("NFD", to_lower(name))
     return unicodedata.normalize("NFD", decomposed.upper().casefold())
 
 

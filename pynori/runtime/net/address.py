@@ -12,6 +12,8 @@ import re
 from dataclasses import dataclass
 from urllib.parse import unquote, urlsplit
 
+from pynori.letters import to_lower
+
 # Scheme -> its port, for addresses that name none. 0: the scheme has no port of its own.
 PORTS = {"http": 80, "https": 443, "tcp": 0}
 # Scheme -> its form with TLS. Where the first is allowed, the second is too.
@@ -103,7 +105,7 @@ def without_users(text: str) -> str:
 
 def is_secure(url: str) -> bool:
     """Whether a text asks for TLS. It need not be a valid address."""
-    return url.strip().partition("://")[0].lower() in SECURE.values()
+    return to_lower(url.strip().partition("://")[0]) in SECURE.values()
 
 
 def is_loopback(host: str) -> bool:

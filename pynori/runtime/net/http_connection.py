@@ -21,6 +21,7 @@ from io import BytesIO
 import httptools
 import msgspec
 
+from pynori.letters import to_lower
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
@@ -66,7 +67,7 @@ class Incoming:
         self.keeps_alive = self.parser.should_keep_alive()
         self.fields = fields = {}
         for name, value in self._head.items():
-            fields[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
+            fields[to_lower(name.decode("latin-1"))] = value.decode("latin-1").rstrip()
 
     def on_message_complete(self) -> None:
         self.has_ended = self.status != 0

@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import ParamSpec, TypeVar
 
+from pynori.letters import to_lower
 from pynori.limits import POOL_THREADS, POOL_THREADS_MAX
 from pynori.runtime.scheduling.threads import run_once
 
@@ -25,7 +26,7 @@ _owner: ContextVar[str] = ContextVar("owner", default="")  # "": the server itse
 
 def work_for(database_name: str) -> None:
     """Count the threads that the current task asks for as this database's."""
-    _owner.set(database_name.lower())
+    _owner.set(to_lower(database_name))
 
 
 class FairPool(ThreadPoolExecutor):

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from pynori.errors import Overloaded
+from pynori.letters import to_lower
 
 CONNECTIONS, REQUESTS = "Limits.MaxConnections", "Limits.MaxConcurrentRequests"  # the settings
 
@@ -94,7 +95,7 @@ class Gates:
 
     def follow(self, name: str, connections_max: int, requests_max: int) -> None:
         """Apply a database's current limits. If both are 0, which means no limit, the database needs no gate."""
-        gate = self.by_name.pop(name.lower(), None) or Gate(name)
+        gate = self.by_name.pop(to_lower(name), None) or Gate(name)
         gate.connections_max, gate.requests_max = connections_max, requests_max
         if connections_max or requests_max:
-            self.by_name[name.lower()] = gate
+            self.by_name[to_lower(name)] = gate

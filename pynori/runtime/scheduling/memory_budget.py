@@ -17,6 +17,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from pynori.errors import Overloaded
+from pynori.letters import to_lower
 from pynori.limits import BUDGET_FREE_SIZE_BYTES, BUDGET_WAIT_MS_MAX, MIB
 
 
@@ -72,7 +73,7 @@ class Claim:
 
     def __init__(self, budget: Budget, database_name: str) -> None:
         self.budget = budget
-        self.owner = database_name.lower()
+        self.owner = to_lower(database_name)
         self._counted_bytes = 0
         self._wanted_bytes = 0
 

@@ -21,6 +21,7 @@ from pynori.cluster.model.hand_over import CopyReport, Survey
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import ask_node, ask_while_connected, lacks_operation, serve_question
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
@@ -75,7 +76,7 @@ class CopyReports:
         """Return the report of one node, which may be this one, or None if it does not respond."""
         state = self._state
         if tag == state.node_tag:
-            return await self._report(question["database"].lower(), question["group"])
+            return await self._report(to_lower(question["database"]), question["group"])
         node = topology.nodes(state.topology).get(tag)
         if node is None:
             return None
@@ -110,7 +111,7 @@ class CopyReports:
         self._state.driver.transport.check(hello)
 
         async def respond() -> dict[str, Any]:
-            report = await self._report(str(hello.get("database")).lower(), str(hello.get("group")))
+            report = await self._report(to_lower(str(hello.get("database"))), str(hello.get("group")))
             return dict(msgspec.to_builtins(report))
 
         return serve_question(respond, self._tasks, "report of an instance")

@@ -42,6 +42,7 @@ from pynori.errors import (
 )
 from pynori.etl.folders import Folders
 from pynori.indexes.index import Index
+from pynori.letters import to_lower
 from pynori.parts.schemas import checked_schemas
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting.problems import Problem
@@ -136,14 +137,14 @@ class Databases(OpenDatabases):
         passes as `since` what `followed` returned at that time.
         """
         driver = self._state.driver
-        if driver.is_alone or driver.is_cut_off or name.lower() in self._restores:
+        if driver.is_alone or driver.is_cut_off or to_lower(name) in self._restores:
             return False
         before = since or self.followed(name)
         try:
             async with asyncio.timeout(driver.operation_s):
                 await driver.read_barrier()
                 async with self.turn(name):  # it may be on its way to be opened or closed
-                    opened, _ = self.look_up(name.lower())
+                    opened, _ = self.look_up(to_lower(name))
                 if opened is not None:
                     await opened.indexes.reconcile()
         except (PynoriError, TimeoutError):
@@ -152,7 +153,7 @@ class Databases(OpenDatabases):
 
     def followed(self, name: str) -> Followed:
         """Return how far this node has followed the cluster, as far as a database is concerned."""
-        opened, _ = self.look_up(name.lower())
+        opened, _ = self.look_up(to_lower(name))
         return self._state.raft_index, opened, [] if opened is None else opened.indexes.all()
 
     # ------------------------------------------------------------ changing
@@ -317,7 +318,7 @@ class Databases(OpenDatabases):
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
         raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[], **condition)
         for group_name in names:
-            await self._instances.follow(group_name.lower())
+            await self._instances.follow(to_lower(group_name))
             if not hard:
                 await self.files.remove_indexes(group_name)
         await self._state.records.purge()
@@ -367,7 +368,7 @@ class Databases(OpenDatabases):
             return await self._delete_sharded(name, hard)
         if self._state.records.restoring_on(name):
             hard = True  # no later database may take over half of the files
-        if restore := self._restores.get(name.lower()):
+        if restore := self._restores.get(to_lower(name)):
             restore.killed.set()
         async with self.turn(name):
             records = self._state.records
@@ -429,7 +430,7 @@ class Databases(OpenDatabases):
         """Close a database and keep it closed, or open it again; returns the raft index."""
         if not self._state.records.has(name):
             await self.catch_up(name)
-        if (shard_map := self._state.sharded.maps.get(name.lower())) is not None:
+        if (shard_map := self._state.sharded.maps.get(to_lower(name))) is not None:
             return await self._set_shards_disabled(name, shard_map, disabled)
         self._refuse_restoring(name)
         async with self.turn(name):
@@ -437,7 +438,7 @@ class Databases(OpenDatabases):
             self.forget_failure(name)
             if disabled:
                 await self.close(name)
-            elif self._state.records.is_here(name) and self.look_up(name.lower())[0] is None:
+            elif self._state.records.is_here(name) and self.look_up(to_lower(name))[0] is None:
                 await self._instances.open(name)
         return raft_index
 
@@ -449,13 +450,13 @@ class Databases(OpenDatabases):
         raft_index = await records.update(shard_map.record_name, lambda record: record.update(Disabled=disabled))
         for group in shard_map.groups:
             self.forget_failure(group.name)
-            await self._instances.follow(group.name.lower())
+            await self._instances.follow(to_lower(group.name))
         return raft_index
 
     async def reopen(self, name: str) -> None:
         """Try again to open a database that has failed."""
         async with self.turn(name):
-            _, failure = self.look_up(name.lower())
+            _, failure = self.look_up(to_lower(name))
             if failure is not None and self._instances.is_wanted(name):
                 await self._instances.open(name)
 
@@ -471,7 +472,7 @@ class Databases(OpenDatabases):
 
     def start_compaction(self, name: str, operation: Operation) -> None:
         """Compact a database in the background. Raises at once when it cannot be compacted."""
-        if name.lower() not in self.unloaded:
+        if to_lower(name) not in self.unloaded:
             check_compactable(self.find(name))
         self._work.start(f"compaction of {name}", self._compact(name, operation))
 
@@ -488,12 +489,12 @@ class Databases(OpenDatabases):
     async def restoring(self, name: str, operation: Operation) -> AsyncIterator[None]:
         """Hold the turn of a name for a restore. If that leaves a reserved record, `abandon_restores` deletes it."""
         self._refuse_restoring(name)
-        self._restores[name.lower()] = operation
+        self._restores[to_lower(name)] = operation
         try:
             async with self.making(name):
                 yield
         finally:
-            del self._restores[name.lower()]
+            del self._restores[to_lower(name)]
 
     @contextlib.asynccontextmanager
     async def making(self, name: str) -> AsyncIterator[None]:
@@ -517,13 +518,13 @@ class Databases(OpenDatabases):
 
     def _refuse_restoring(self, name: str) -> None:
         """Raise AlreadyExists if a database of this name is being restored."""
-        if name.lower() in self._restores or self._state.records.restoring_on(self._state.sharded.record_name(name)):
+        if to_lower(name) in self._restores or self._state.records.restoring_on(self._state.sharded.record_name(name)):
             raise AlreadyExists(f"database '{name}' is being restored")
 
     async def abandon_restores(self) -> None:
         """Delete what failed restores of this node have left. Without a majority the next call does it."""
         for shard_map in self._state.sharded.all():
-            if shard_map.name.lower() not in self._restores and self._is_abandoned(shard_map.record_name):
+            if to_lower(shard_map.name) not in self._restores and self._is_abandoned(shard_map.record_name):
                 with contextlib.suppress(PynoriError):
                     await self._state.sharded.propose(
                         "delete", name=shard_map.name, hard=True, spared=[], keeps_permissions=True
@@ -548,7 +549,7 @@ class Databases(OpenDatabases):
         loop = asyncio.get_running_loop()
         deadline = loop.time() + limits.DATABASE_MADE_WAIT_MS / 1_000
         while self._instances.is_wanted(name) and self._state.files.is_unmade(name) and loop.time() < deadline:
-            if any(self.look_up(name.lower())) or name.lower() in self.unloaded:
+            if any(self.look_up(to_lower(name))) or to_lower(name) in self.unloaded:
                 return
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
 
@@ -563,7 +564,7 @@ class Databases(OpenDatabases):
     async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
         """Wait up to `wait_s` for other nodes to remove deleted databases. Return the tags of those that have not."""
 
-        keys = {name.lower() for name in names}
+        keys = {to_lower(name) for name in names}
         groups = [key for key in self._state.tables["deleting"] if key in keys or sharding.plain_name(key) in keys]
 
         def pending() -> list[str]:

@@ -22,6 +22,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
+from pynori.letters import to_lower
 from pynori.replication.lineage import Lineage
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import find_folder, owner_of, resolve
@@ -169,7 +170,7 @@ class DatabaseFiles:
         return [
             folder
             for folder in self._directory.iterdir()
-            if sharding.plain_name(owner_of(folder.name)).lower() == sharding.plain_name(name).lower()
+            if to_lower(sharding.plain_name(owner_of(folder.name))) == to_lower(sharding.plain_name(name))
         ]
 
     async def forget_key(self, name: str) -> None:

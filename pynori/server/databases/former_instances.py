@@ -13,6 +13,7 @@ from pynori import limits
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, Unavailable
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.sharding.shards import Instance, Network, together
@@ -36,7 +37,7 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
             ) from error
 
     holders = state.files.former_holders(name)
-    if sharding.KEPT_SHARDS + name.lower() in state.tables["cluster"]:
+    if sharding.KEPT_SHARDS + to_lower(name) in state.tables["cluster"]:
         holders.update(topology.nodes(state.topology))  # Any later database of the name erases where the shards were.
     await together(map(ask, sorted(holders)))
 
@@ -48,7 +49,7 @@ async def serve(
     await state.wait_for_index(raft_index)
     records = state.records
     for _ in range(_POLLS_MAX):
-        opened = databases.look_up(name.lower())[0]
+        opened = databases.look_up(to_lower(name))[0]
         if opened is None:
             return
         if records.has(name) and records.is_here(name) and records.group_id(name) == opened.group_id:

@@ -26,6 +26,7 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
+from pynori.letters import to_lower
 from pynori.parts.assembly import has_periodic_work
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
@@ -167,7 +168,7 @@ class Instances:
         """Mark the files of an instance as current, now that it replicates to somebody. See `old_copies.py`."""
         path = opened.database.directory
         async with self._databases.turn(opened.name):
-            if path is not None and self._databases.look_up(opened.name.lower())[0] is opened:
+            if path is not None and self._databases.look_up(to_lower(opened.name))[0] is opened:
                 await self._files.copies.mark(opened.name, opened.group_id, path)
 
     def renew_set_back(self) -> None:
@@ -183,25 +184,25 @@ class Instances:
                 and not self._databases.has_turn(opened.name)
             ):
                 self._files.copies.set_back_to[opened.group_id] = lineage.accepted
-                self._tasks.start(f"new id of {opened.name}", self.follow(opened.name.lower()))
+                self._tasks.start(f"new id of {opened.name}", self.follow(to_lower(opened.name)))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's
 
     async def open(self, name: str) -> None:
         """Open the instance of a database that has a record; one that is new is made first."""
         if self._state.recovery.refusal(name):
-            self._databases.unloaded.pop(name.lower(), None)
-            self._unfinished_keys.add(name.lower())  # `follow` opens it when there is a leader.
+            self._databases.unloaded.pop(to_lower(name), None)
+            self._unfinished_keys.add(to_lower(name))  # `follow` opens it when there is a leader.
             return
         if not open_files.has_room(self.file_count(name)):
             self._databases.leave_unloaded(name).lacks_files = True
             return
         is_new = self._state.files.is_unmade(name)
         self._with_unsent_writes = {
-            other_name for other_name in self._with_unsent_writes if other_name.lower() != name.lower()
+            other_name for other_name in self._with_unsent_writes if to_lower(other_name) != to_lower(name)
         }
         await self._databases.open(name, may_make=is_new)
-        if is_new and self._databases.look_up(name.lower())[0] is not None:
+        if is_new and self._databases.look_up(to_lower(name))[0] is not None:
             self.note_creation(name)
 
     def note_creation(self, name: str) -> None:
@@ -297,7 +298,7 @@ class Instances:
         for name in deleting:
             await self._remove_deleted(name, None)
             # The cluster may have no leader yet, since other nodes start at the same time.
-            self._tasks.start(f"deletion of {name}", self.follow(name.lower()))
+            self._tasks.start(f"deletion of {name}", self.follow(to_lower(name)))
         await self._files.sweep()
         self._files.migrate_folder_names()
         elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
@@ -307,19 +308,19 @@ class Instances:
         async def open_one(name: str) -> None:
             async with gate:
                 if await self._files.copies.may_wait(name, self._files.path(name)):
-                    self._tasks.start(f"record of {name}", self.follow(name.lower()))  # this node has to listen first
+                    self._tasks.start(f"record of {name}", self.follow(to_lower(name)))  # this node has to listen first
                 elif self._state.files.deleted_here(name) is None:
                     async with self._databases.turn(name):
-                        if self.is_wanted(name) and self._databases.look_up(name.lower())[0] is None:
+                        if self.is_wanted(name) and self._databases.look_up(to_lower(name))[0] is None:
                             await self.open(name)
 
         names = [name for name in self._state.records.names() if self.is_wanted(name)]
         if on_demand and len(names) > limits.DATABASES_PRELOADED_MAX:
             for name in names:
-                is_untouched = self._databases.look_up(name.lower()) == (None, None)
+                is_untouched = self._databases.look_up(to_lower(name)) == (None, None)
                 if is_untouched and not self._databases.has_turn(name) and not self.stays_loaded(name):
                     self._databases.leave_unloaded(name)
-        await asyncio.gather(*(open_one(name) for name in names if name.lower() not in self._databases.unloaded))
+        await asyncio.gather(*(open_one(name) for name in names if to_lower(name) not in self._databases.unloaded))
 
     def look_at_notes(self) -> None:
         """Retry the updates of notes that failed because the cluster had no leader."""

@@ -24,6 +24,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
+from pynori.letters import to_lower
 from pynori.runtime.files.folder_names import owner_of
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
@@ -85,10 +86,10 @@ class DatabaseKeys:
                 return
             if ring.get(name) is not None and not overwrite:
                 raise AlreadyExists(f"database '{name}' has another key. Pass overwrite=true to replace it.")
-            if any(plain_name(opened.name).lower() == name.lower() for opened in databases.open_databases()):
+            if any(to_lower(plain_name(opened.name)) == to_lower(name) for opened in databases.open_databases()):
                 raise WrongKey(f"database '{name}' is open with its key. To change it, back up and restore.")
             await self.keep(name, key)
-            _, failure = databases.look_up(name.lower())
+            _, failure = databases.look_up(to_lower(name))
             if self._instances.is_wanted(name) and failure and not databases.is_closing:
                 databases.forget_failure(name)
                 await self._instances.open(name)

@@ -19,6 +19,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import Overloaded
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_database import OpenDatabase
@@ -58,7 +59,7 @@ class Loading:
 
         Raises Overloaded if the process has too few file descriptors left.
         """
-        key = name.lower()
+        key = to_lower(name)
         if key in self._databases.unloaded:
             if key not in self._loads:
                 self._loads[key] = self._start(self._load(key))
@@ -80,7 +81,7 @@ class Loading:
 
         If it was loaded only for this, it counts as idle afterwards. Raises the same errors as `find`.
         """
-        key = name.lower()
+        key = to_lower(name)
         was_unloaded = key in self._databases.unloaded
         self._borrowed[key] += 1
         try:
@@ -153,7 +154,7 @@ class Loading:
                 has_enough_files = keeps_files or open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count)
                 if has_enough_files:
                     return
-            if opened.name.lower() in in_use or databases.has_turn(opened.name):
+            if to_lower(opened.name) in in_use or databases.has_turn(opened.name):
                 continue
             async with databases.turn(opened.name):
                 if self._may_unload(opened):
@@ -161,7 +162,7 @@ class Loading:
 
     def _may_unload(self, opened: OpenDatabase) -> bool:
         """Return whether a database can be unloaded now. One that is busy counts as just used."""
-        key = opened.name.lower()
+        key = to_lower(opened.name)
         if self._databases.is_closing or self._databases.look_up(key)[0] is not opened:
             return False
         if opened.is_busy():
@@ -171,7 +172,7 @@ class Loading:
 
     def _note_users(self) -> set[str]:
         """Return the lower-case names of the databases in use, and reset the idle time of those that clients use."""
-        keys = {name.lower() for names in self.users for name in names()}
+        keys = {to_lower(name) for names in self.users for name in names()}
         for key in keys:
             opened, _ = self._databases.look_up(key)
             if opened is not None:

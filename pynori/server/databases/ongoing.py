@@ -24,6 +24,7 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
@@ -196,7 +197,7 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
         if created_at := own_task(record, kind, id).stored.get("CreatedAt"):
             task = {**task, "CreatedAt": created_at}
     elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
-        raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
+        raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {to_lower(kind.title)} tasks")
     else:
         taken_ids = {id for other in all_tasks(record) for id in (other.id, other.status_id)}
         id = next(number for number in itertools.count(first_id) if number not in taken_ids)

@@ -26,6 +26,7 @@ from pynori.documents.series.deleted_ranges import DeletedRanges
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
+from pynori.letters import to_lower
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
 from pynori.queries.pipeline.cache import Pipelines
@@ -182,7 +183,7 @@ class OpenDatabase:
             return
         record = self.mode.take_record(record)
         if self._strong_node is not None and self.mode.is_switching:
-            self._strong_node.converted.add(self.name.lower())
+            self._strong_node.converted.add(to_lower(self.name))
         topology = Topology.of_record(record)
         self.topology_stamp = topology.stamp
         self.is_retired = topology.is_retired(self._state.node_tag)

@@ -31,6 +31,7 @@ from pynori.errors import (
 )
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
+from pynori.letters import to_lower
 from pynori.runtime.files.folder_names import fold
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
@@ -103,7 +104,7 @@ class OpenDatabases:
         Raises DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded or DatabaseLoadFailure, which all give a 503,
         or DatabaseNotRelevant if this node does not serve the database.
         """
-        found = self._open.get(name.lower())
+        found = self._open.get(to_lower(name))
         if found is not None:
             # A removed node has forgotten its databases a moment before it closes them.
             if self._state.was_removed and not self._state.records.has(name):
@@ -114,7 +115,7 @@ class OpenDatabases:
                 raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {found.disk_failure}")
             found.used_ms = self._clock.monotonic_ms()
             return found
-        failure = self._failures.get(name.lower())
+        failure = self._failures.get(to_lower(name))
         if failure is not None:
             raise DatabaseLoadFailure(str(failure)) from failure
         if self.is_closing:
@@ -127,14 +128,14 @@ class OpenDatabases:
             raise DatabaseDisabled(f"database '{name}' is being restored")
         if self._state.records.is_disabled(name):
             raise DatabaseDisabled(f"The database '{name}' is disabled")
-        if name.lower() in self.unloaded:
+        if to_lower(name) in self.unloaded:
             raise DatabaseNotLoaded(name)
         # The record is there, and the files are being opened or closed.
         raise DatabaseLoadFailure(f"database '{name}' is being opened or closed. Try again.")
 
     def find_for_siblings(self, name: str) -> OpenDatabase:
         """Return the open database as `find` does, but also a retired one, which the other instances may still read."""
-        return self._open.get(name.lower()) or self.find(name)
+        return self._open.get(to_lower(name)) or self.find(name)
 
     async def measure_spare_bytes(self) -> int | None:
         """Return how much of the disk copies of shards may take now, or None on a server that has no disk."""
@@ -193,9 +194,9 @@ class OpenDatabases:
         except OutdatedRecord as reason:  # It is opened when that record arrives.
             log.warn("databases", f"database {name} waits for the cluster's state: {reason}", db=name)
         except Exception as error:  # whatever it is, the other databases and the server go on
-            self.unloaded.pop(name.lower(), None)
+            self.unloaded.pop(to_lower(name), None)
             if self._state.records.has(name) and not self.is_closing:
-                self._failures[name.lower()] = failure = _load_failure(record, error)
+                self._failures[to_lower(name)] = failure = _load_failure(record, error)
                 log.error("databases", f"database {name} cannot be opened: {failure}", db=name)
 
     async def serve(self, name: str, database: Database) -> None:
@@ -224,20 +225,20 @@ class OpenDatabases:
     async def admit(self, opened: OpenDatabase) -> None:
         """Let requests find an assembled database, and start its tasks."""
         name = opened.name
-        unloaded = self.unloaded.pop(name.lower(), None)
+        unloaded = self.unloaded.pop(to_lower(name), None)
         if unloaded is not None:
             opened.recall(unloaded)
-        self._failures.pop(name.lower(), None)
+        self._failures.pop(to_lower(name), None)
         for listener in self._admission_listeners:
             listener(opened)
-        self._open[name.lower()] = opened
+        self._open[to_lower(name)] = opened
         opened.follow()
         await opened.transactions.catch_up_at_start()
 
     async def close(self, name: str) -> Database | None:
         """Stop serving a database and close its files; returns it, or None when it was not open."""
-        self.unloaded.pop(name.lower(), None)
-        opened = self._open.pop(name.lower(), None)
+        self.unloaded.pop(to_lower(name), None)
+        opened = self._open.pop(to_lower(name), None)
         if opened is None:
             return None
         try:
@@ -260,21 +261,21 @@ class OpenDatabases:
 
     def leave_unloaded(self, name: str) -> UnloadedDatabase:
         """Let a database that is not open wait for its first request."""
-        return self.unloaded.setdefault(name.lower(), UnloadedDatabase(self._state.records.group_id(name)))
+        return self.unloaded.setdefault(to_lower(name), UnloadedDatabase(self._state.records.group_id(name)))
 
     def withdraw(self, opened: OpenDatabase) -> None:
         """Mark a database as unloaded without closing it, and save the state that its parts want to remember.
 
         New requests wait until it has been opened again.
         """
-        key = opened.name.lower()
+        key = to_lower(opened.name)
         self.unloaded[key] = opened.remember()
         self._open.pop(key, None)
 
     def forget_failure(self, name: str) -> None:
         """Let a database be opened again that could not be opened, or has failed."""
-        self._failures.pop(name.lower(), None)
-        self._restarts.pop(name.lower(), None)
+        self._failures.pop(to_lower(name), None)
+        self._restarts.pop(to_lower(name), None)
 
     async def close_all(self) -> None:
         """Close every database; what was accepted before is written first."""
@@ -293,7 +294,7 @@ class OpenDatabases:
             failure = opened.database.failure
             if failure is not None:
                 async with self.turn(opened.name):
-                    if self._open.get(opened.name.lower()) is opened:  # else it was deleted or disabled meanwhile
+                    if self._open.get(to_lower(opened.name)) is opened:  # else it was deleted or disabled meanwhile
                         await self._restart(opened, failure)
 
     def stopped_by_full_disk(self) -> list[str]:
@@ -306,7 +307,7 @@ class OpenDatabases:
         After a failed sync only the disk knows what it holds. A second failure says that the disk is broken: then the
         database stays closed.
         """
-        key = opened.name.lower()
+        key = to_lower(opened.name)
         self._failures[key] = failure
         log.error("databases", f"database {opened.name} is closed: {failure}", db=opened.name)
         try:

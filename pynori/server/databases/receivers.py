@@ -25,6 +25,7 @@ from pynori.cluster.recovery.file_age import FileAge
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
+from pynori.letters import to_lower
 from pynori.replication import forks
 from pynori.replication.lineage import counts_of, tell_position
 from pynori.replication.outgoing import INTERNAL, Destination, ask_position
@@ -73,7 +74,7 @@ class Receivers:
         """
         record_index = hello.get("record")
         if hello.get("kind") == INTERNAL and isinstance(record_index, int):
-            sequence = sequence_of(self._state.tables["records"].get(hello["database"].lower(), {}))
+            sequence = sequence_of(self._state.tables["records"].get(to_lower(hello["database"]), {}))
             if sequence is not None and sequence.epoch > record_index:
                 raise Unavailable(HAS_BECOME_STRONG)
         database = self._asking.get(str(hello.get("group")))

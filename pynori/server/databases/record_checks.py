@@ -16,6 +16,7 @@ from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
+from pynori.letters import to_lower
 from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
@@ -124,7 +125,7 @@ def refuse_missing_settings(settings: Mapping[str, str | None], stored: Mapping[
     """Refuse a setting that asks for what the server would not do, unless the database has that value already."""
     for name, value in settings.items():
         values, feature = MISSING_SETTINGS.get(name.lower(), ((), ""))
-        if str(value).strip().lower() in values and stored.get(name) != value:
+        if to_lower(str(value).strip()) in values and stored.get(name) != value:
             raise not_supported(name, feature)
 
 

@@ -32,6 +32,7 @@ from pynori.errors import (
     RaftConcurrency,
     Unavailable,
 )
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.sharding.shard_names import describe_group
@@ -150,7 +151,7 @@ class Removal:
         """Have this node's own instance closed, and its files removed, before the caller is told."""
         if tag != self._state.node_tag:
             return
-        await self._instances.follow(name.lower())
+        await self._instances.follow(to_lower(name))
         async with self._databases.turn(name):
             if terms.keeps_files and not self._instances.is_wanted(name):
                 await self._databases.files.remove_indexes(name)  # a new database that takes the files rebuilds them

@@ -23,6 +23,7 @@ from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.retention import Retention
 from pynori.cluster.model.keyvalue import SCHEDULES, Value
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.letters import is_printable
 from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
@@ -55,7 +56,7 @@ class Schedules:
         """Create or replace the schedule of this name. Raises: InvalidArgument."""
         name = given.get("Name") or "Snapshot"
         mentor = given.get("MentorNode")
-        if not isinstance(name, str) or len(name) > limits.DATABASE_NAME_SIZE_MAX or not name.isprintable():
+        if not isinstance(name, str) or len(name) > limits.DATABASE_NAME_SIZE_MAX or not is_printable(name):
             raise InvalidArgument(f"'Name' must have 1 to {limits.DATABASE_NAME_SIZE_MAX} printable characters")
         if given.get("IncrementalBackupFrequency"):
             raise InvalidArgument("snapshots of shards are never incremental. Use 'FullBackupFrequency'.")

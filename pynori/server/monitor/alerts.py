@@ -22,6 +22,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
@@ -97,7 +98,7 @@ class Alert(msgspec.Struct, rename="pascal"):
     @property
     def place(self) -> tuple[str, str]:
         """The key that identifies this alert on its node: the lower-case database name and the problem's key."""
-        return (self.database or "").lower(), self.key
+        return to_lower(self.database or ""), self.key
 
 
 class _File(msgspec.Struct, rename="pascal"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.server.monitor.lag import DatabaseLag
 from pynori.server.monitor.service import Monitor
@@ -43,7 +44,7 @@ def instance_report(monitor: Monitor, name: str) -> dict[str, Any]:
 
 
 def _loaded(monitor: Monitor, name: str) -> DatabaseLag | None:
-    return next((lag for lag in monitor.lag.measure() if lag.opened.name.lower() == name.lower()), None)
+    return next((lag for lag in monitor.lag.measure() if to_lower(lag.opened.name) == to_lower(name)), None)
 
 
 def _task(id: int, state: str, failure: str | None, lag: object, seconds: object, success: object) -> dict[str, Any]:

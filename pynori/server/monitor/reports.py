@@ -25,6 +25,7 @@ from pynori.cluster.raft.types import Entry, EntryKind
 from pynori.config import OPTIONS, Settings
 from pynori.errors import PynoriError
 from pynori.indexes.index import Index
+from pynori.letters import to_lower
 from pynori.runtime.net.address import without_users
 from pynori.runtime.reporting import log
 from pynori.runtime.system import resources, thread_report
@@ -93,7 +94,9 @@ def _instances_of(monitor: Monitor, database: str | None) -> list[OpenDatabase]:
     if database is None:
         return instances
     return [
-        opened for opened in instances if database.lower() in (opened.name.lower(), plain_name(opened.name).lower())
+        opened
+        for opened in instances
+        if to_lower(database) in (to_lower(opened.name), to_lower(plain_name(opened.name)))
     ]
 
 
@@ -152,7 +155,7 @@ def _setting_text(value: object) -> str | None:
     if isinstance(value, tuple):
         return ",".join(value)
     if value is None or isinstance(value, bool):
-        return None if value is None else str(value).lower()
+        return None if value is None else to_lower(str(value))
     return without_users(str(value)).partition("?")[0] if "://" in str(value) else str(value)  # a URL may hold a key
 
 
@@ -275,10 +278,10 @@ def _sound_copy(monitor: Monitor, question: Question) -> Report:
 
     A repair may copy only from such an instance.
     """
-    key = (question.database or "").lower()
+    key = to_lower(question.database or "")
     opened, _ = monitor.databases.look_up(key)
     damaged = [problem.database or "" for problem in monitor.problems_of_node() if problem.kind == "damaged-pages"]
-    is_damaged = key in map(str.lower, damaged)
+    is_damaged = key in map(to_lower, damaged)
     return {"ChangeVector": None if opened is None or is_damaged else opened.database.change_vector}
 
 

@@ -22,6 +22,7 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.config.options import Option
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.metrics import Metrics
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
@@ -92,7 +93,7 @@ class Monitor(Service):
     def group_id(self, database: str) -> str:
         """Return the id of the database with this name, or "" if there is none. All shards of a database share it."""
         records = self.state.records
-        if (shard_map := self.state.sharded.maps.get(database.lower())) is not None:
+        if (shard_map := self.state.sharded.maps.get(to_lower(database))) is not None:
             return shard_map.id
         return records.group_id(database) if records.has(database) else ""
 

@@ -32,6 +32,7 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
 from pynori.errors import Forbidden, InvalidArgument, OperationFailed, PynoriError, Unavailable
+from pynori.letters import to_lower
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
@@ -165,7 +166,7 @@ class DatabaseReplication(Replication, Part):
         destinations += [
             running.destination for running in self._runner.tasks() if isinstance(running, external_replication.Feed)
         ]
-        if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
+        if (shard_map := self._state.sharded.maps.get(to_lower(record["DatabaseName"]))) is not None:
             destinations += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
         self._follow_retirement(state_of(record) is State.RETIRED)
         self._follow_fence(conversion_of(record).stage is Stage.FENCED)
@@ -406,7 +407,7 @@ async def verify_members(
     async with AsyncExitStack() as stack:
         for tag in sorted(group.instances):
             if tag not in group.members and not group.is_drained(tag):
-                unreached[tag] = f"it is a {str(group.role(tag)).lower()}, and not a member yet"
+                unreached[tag] = f"it is a {to_lower(str(group.role(tag)))}, and not a member yet"
                 continue
             try:
                 if tag == state.node_tag:

@@ -15,6 +15,7 @@ import msgspec
 from pynori.documents.attachments import put_attachment
 from pynori.documents.revisions import force_revision
 from pynori.documents.uploads import Upload
+from pynori.letters import to_lower
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sample import words
 from pynori.server.sample.trading_house import PICTURE, SEED, Document, SampleMaker, check_empty, entry, id_of
@@ -91,7 +92,7 @@ class ShopMaker(SampleMaker):
 
     def documents(self) -> Iterator[tuple[str, Document]]:
         for collection, count in COUNTS.items():  # the ids that clients make begin behind those of the shop
-            yield f"Raven/Hilo/{collection.lower()}", {"Max": count, "@metadata": {"@collection": "@hilo"}}
+            yield f"Raven/Hilo/{to_lower(collection)}", {"Max": count, "@metadata": {"@collection": "@hilo"}}
         for number, name in enumerate(words.CARRIERS[: COUNTS["Shippers"]], 1):
             yield entry("Shippers", number, {"Name": name, "Phone": self._phone()})
         for number, name in enumerate(REGIONS, 1):

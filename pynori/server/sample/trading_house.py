@@ -16,6 +16,7 @@ import msgspec
 from pynori.documents.database import Database
 from pynori.documents.export.lookups import count_documents
 from pynori.errors import OperationFailed
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.system.rand import SeededRand
 from pynori.server.databases.databases import Databases
@@ -36,7 +37,7 @@ Document = dict[str, Any]
 
 async def load_sample(databases: Databases) -> None:
     """Make the sample database if there is none, and fill it in one transaction if it is empty."""
-    if NAME.lower() not in (name.lower() for name in databases.names()):
+    if NAME.lower() not in (to_lower(name) for name in databases.names()):
         await databases.create({"DatabaseName": NAME}, 1)
     await databases.loading.load(NAME)
     database = databases.find(NAME).database
@@ -102,7 +103,7 @@ class SampleMaker:
             "Contact": self._contact(words.TITLES),
             "Address": self._address(),
             "Phone": self._phone(),
-            "HomePage": f"https://{name.lower().replace(' ', '-')}.example",
+            "HomePage": f"https://{to_lower(name).replace(' ', '-')}.example",
         }
 
     def _product(self, number: int) -> Document:
@@ -148,7 +149,7 @@ class SampleMaker:
             "HiredAt": _timestamp(hired, 9, 0),
             "Birthday": _timestamp(hired - timedelta(days=self._rand.between(7_500, 15_000)), 0, 0),
             "Address": self._address(),
-            "Email": f"{first}.{last}@sample.example".lower(),
+            "Email": to_lower(f"{first}.{last}@sample.example"),
             "Languages": ["English", *self._rand.sample(words.LANGUAGES, self._rand.between(0, 2))],
         }
 
@@ -217,7 +218,7 @@ class SampleMaker:
 
 
 def id_of(collection: str, number: int) -> str:
-    return f"{collection.lower()}/{number}-A"
+    return f"{to_lower(collection)}/{number}-A"
 
 
 def entry(collection: str, number: int, document: Document) -> tuple[str, Document]:

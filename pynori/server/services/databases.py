@@ -16,6 +16,7 @@ from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.reporting.exposition import filled
 from pynori.runtime.reporting.problems import Problem
@@ -152,7 +153,7 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
         "pynori_swim_nodes", "Other nodes of the cluster, by their state as seen from this node.", labels=["state"]
     )
     for state in Liveness:
-        nodes.add_metric([state.name.lower()], sum(other_node.state is state for other_node in sights.values()))
+        nodes.add_metric([to_lower(state.name)], sum(other_node.state is state for other_node in sights.values()))
     yield nodes
     times = GaugeMetricFamily(
         "pynori_swim_round_trip_seconds", "Round-trip time of probes to a node, smoothed.", labels=["node"]

@@ -27,6 +27,7 @@ from pynori_core.storage import check_open_files
 from pynori import limits
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, StorageFailed
+from pynori.letters import to_lower
 from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
@@ -259,7 +260,7 @@ class FileWatch(Service):
         return records.has(opened.name) and len(records.instances(opened.name)) > 1
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
-        return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)
+        return self._databases.look_up(to_lower(opened.name))[0] is opened and not self._databases.has_turn(opened.name)
 
 
 def _is_due(writer: _Writer, now_ms: float) -> bool:

@@ -21,6 +21,7 @@ from prometheus_client.metrics_core import Metric
 
 from pynori import limits
 from pynori.errors import DAMAGE_LISTENERS, PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.background import background_of
@@ -164,7 +165,7 @@ class Scrubber(Service):
 
     def is_damaged(self, key: str) -> bool:
         """Return whether the database of this lower-case name is known to have damaged pages."""
-        return any(name.lower() == key and state.damaged for name, state in self._known())
+        return any(to_lower(name) == key and state.damaged for name, state in self._known())
 
     def problems(self) -> list[Problem]:
         """One for each database that has damaged pages."""
@@ -197,6 +198,6 @@ class Scrubber(Service):
         for opened in databases.open_databases():
             self._state_of(opened)
         for name in list(self._states):
-            if databases.look_up(name.lower()) == (None, None) and name.lower() not in databases.unloaded:
+            if databases.look_up(to_lower(name)) == (None, None) and to_lower(name) not in databases.unloaded:
                 del self._states[name]
         return sorted(self._states.items())

@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, ShardMoved
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
@@ -92,7 +93,7 @@ class ShardCalls:
         try:
             opened = databases.find_for_siblings(name) if needs is _OPEN else databases.find(name)
         except DatabaseLoadFailure as error:
-            if databases.look_up(name.lower()) == (None, None):  # it is being opened or closed
+            if databases.look_up(to_lower(name)) == (None, None):  # it is being opened or closed
                 raise DatabaseClosed(error.message) from error
             raise
         if opened.group_id != group_id:

@@ -26,6 +26,7 @@ from pynori.documents.database import StreamItem
 from pynori.documents.stream.readers import Departure
 from pynori.documents.wire import Counts, counts_of, covers
 from pynori.errors import DatabaseClosed, LimitExceeded, PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
@@ -232,7 +233,7 @@ class OperationWatches:
 class _OperationStream(AsyncIterator[list[Any]]):
     def __init__(self, watchers: set[Any], database: str) -> None:
         self._watchers = watchers
-        self._database = database.lower()
+        self._database = to_lower(database)
         self._backlog = _Backlog()
         watchers.add(self._changed)
 
@@ -241,7 +242,7 @@ class _OperationStream(AsyncIterator[list[Any]]):
         self._backlog.add((id, owner, message), len(message))
 
     def _changed(self, group_name: str, operation: Operation) -> None:
-        if sharding.plain_name(group_name).lower() == self._database:
+        if to_lower(sharding.plain_name(group_name)) == self._database:
             self.add(operation.id, operation.owner, operation.state())
 
     async def __anext__(self) -> list[Any]:

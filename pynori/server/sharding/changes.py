@@ -39,6 +39,7 @@ from pynori.errors import (
     RaftConcurrency,
     Unavailable,
 )
+from pynori.letters import to_lower
 from pynori.runtime.system.rand import Rand, base64_id
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.databases import CreatedDatabase, Databases
@@ -150,7 +151,7 @@ class ShardChanges:
         shards = self._state.sharded.find(name).shards
         for shard in shards:
             await self._databases.until_made(shard.name)
-            _, failure = self._databases.look_up(shard.name.lower())
+            _, failure = self._databases.look_up(to_lower(shard.name))
             if failure is not None:
                 await self._state.sharded.propose("delete", name=name, hard=False, spared=[], keeps_permissions=True)
                 raise DatabaseLoadFailure(f"{shard.title} cannot be opened: {failure}")

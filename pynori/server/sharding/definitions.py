@@ -18,6 +18,7 @@ from pynori.errors import NotSupportedInSharding, OperationFailed
 from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
 from pynori.indexes.index import Index
 from pynori.indexes.shard_loads import RULE, first_stray
+from pynori.letters import to_lower
 from pynori.server.databases.databases import Databases
 from pynori.server.tasks.sharding import task_refusals
 
@@ -42,7 +43,7 @@ async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag:
             f"the indexes of database '{name}' may load documents, which only its own nodes can check. "
             f"Send the request to node {' or '.join(members)}."
         )
-    if name.lower() in databases.unloaded:
+    if to_lower(name) in databases.unloaded:
         await databases.loading.load(name)
     opened = databases.find(name)
     await opened.indexes.reconcile()

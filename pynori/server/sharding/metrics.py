@@ -9,6 +9,7 @@ from prometheus_client.metrics_core import Metric
 
 from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap
+from pynori.letters import to_lower
 from pynori.server.databases.open_database import OpenDatabase
 
 
@@ -30,11 +31,11 @@ def families(maps: Sequence[ShardMap], instances: Sequence[OpenDatabase]) -> Ite
     for shard_map in maps:
         reshardings.add_metric([shard_map.name], shard_map.resharding is not None)
         for group in shard_map.groups:
-            buckets.add_metric([group.name, group.state.lower()], sharding.count(group.buckets))
+            buckets.add_metric([group.name, to_lower(group.state)], sharding.count(group.buckets))
             moves.add_metric([group.name], len(group.topology.moves))
             for role, tags in group.topology.by_role.items():
                 for tag in tags:
-                    nodes.add_metric([group.name, tag, role.lower()], 1)
+                    nodes.add_metric([group.name, tag, to_lower(role)], 1)
     for opened in instances:
         if opened.shard.instance is not None:
             intents.add_metric([opened.name], opened.shard.instance.intent_count)

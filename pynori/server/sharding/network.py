@@ -25,6 +25,7 @@ from pynori.errors import (
     PynoriError,
     ShardMoved,
 )
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
@@ -80,7 +81,7 @@ class ShardNetwork:
         return self._state.driver.transport.accepted_count
 
     def map_of(self, database: str) -> ShardMap:
-        if (shard_map := self._state.sharded.maps.get(database.lower())) is None:
+        if (shard_map := self._state.sharded.maps.get(to_lower(database))) is None:
             if not self._state.records.has(database):
                 raise DatabaseDoesNotExist(database)
             raise ShardMoved(f"database '{database}' is not sharded any more")
@@ -99,7 +100,7 @@ class ShardNetwork:
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
         call = self.send_unwatched(instance, name, arguments, input)
-        shard_map = self._state.sharded.maps.get(instance.name.lower())
+        shard_map = self._state.sharded.maps.get(to_lower(instance.name))
         if shard_map is None or not shard_map.is_strong or instance.node == self._state.node_tag:
             return call
         return self.silences.watch(asyncio.ensure_future(call), instance.node, self._find_member(instance.name))

@@ -25,6 +25,7 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand
@@ -101,7 +102,7 @@ class ShardingService(Service):
         state.listen(self._state_changed)
 
     def _find_member(self, group_name: str) -> StrongInstance | None:
-        opened, _ = self._databases.look_up(group_name.lower())
+        opened, _ = self._databases.look_up(to_lower(group_name))
         return None if opened is None else opened.strong
 
     def shards(self, database: str) -> Shards:
@@ -109,17 +110,17 @@ class ShardingService(Service):
 
     def local_instances(self, database: str) -> Iterator[OpenDatabase]:
         """Yield this node's open instances of a sharded database's groups, in any state."""
-        shard_map = self._state.sharded.maps.get(database.lower())
+        shard_map = self._state.sharded.maps.get(to_lower(database))
         if shard_map is None:
             return
         for group in shard_map.groups:
-            opened, _ = self._databases.look_up(group.name.lower())
+            opened, _ = self._databases.look_up(to_lower(group.name))
             if opened is not None:
                 yield opened
 
     def operations_with(self, database: str, id: int) -> Operations | None:
         """Return the `Operations` on this node that know a sharded database's operation with this id, or None."""
-        shard_map = self._state.sharded.maps.get(database.lower())
+        shard_map = self._state.sharded.maps.get(to_lower(database))
         candidates = [opened.operations for opened in self.local_instances(database)]
         candidates += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
         return next((operations for operations in candidates if operations.owner(id) is not None), None)
@@ -141,7 +142,7 @@ class ShardingService(Service):
         keys = {key for table, key in changed if table == "records"}
         for database in set(map(sharding.plain_name, keys)):
             for opened in self.local_instances(database):
-                if opened.name.lower() not in keys:
+                if to_lower(opened.name) not in keys:
                     opened.follow_other_groups()
 
     def problems(self) -> list[Problem]:
@@ -220,7 +221,7 @@ class ShardingService(Service):
         ]
         self._retired_at = {opened.group_id: self._retired_at.get(opened.group_id, now) for opened in retired}
         for opened in retired:
-            shard_map = self._state.sharded.maps.get(opened.name.lower())
+            shard_map = self._state.sharded.maps.get(to_lower(opened.name))
             if shard_map is None or now - self._retired_at[opened.group_id] < RETIRED_S_MIN:
                 continue
             if (shard_map.id, opened.operations) not in self._past_operations:

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, SubscriptionInUse
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.sharding.shards import Instance, Network, together
@@ -44,7 +45,7 @@ class Deliveries:
     @contextmanager
     def running(self, database: str, name: str, worker: Worker, origin: Instance) -> Iterator[None]:
         """Note that a worker has a batch of an instance."""
-        key = (database.lower(), name.lower())
+        key = (to_lower(database), to_lower(name))
         delivery = _Delivery(worker, origin, asyncio.Event())
         deliveries = self._running.setdefault(key, [])
         deliveries.append(delivery)
@@ -95,7 +96,7 @@ class Deliveries:
         The node first catches up to `raft_index`, after which it hands out no more batches of the outdated instances.
         """
         await self._state.wait_for_index(raft_index)
-        deliveries = self._running.get((database.lower(), name.lower()), ())
+        deliveries = self._running.get((to_lower(database), to_lower(name)), ())
         outdated = [delivery for delivery in deliveries if self.is_outdated(name, delivery.origin)]
         for worker, _, _ in outdated:
             if takes_over or worker.id == newcomer_id:

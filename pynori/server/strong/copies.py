@@ -24,6 +24,7 @@ from pynori.cluster.model import strong, topology
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import DiskFull, Forbidden, PynoriError, Unavailable
+from pynori.letters import to_lower
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.files.replacement import replace_files
 from pynori.runtime.net.calls import Items, Peer, Streamed
@@ -100,7 +101,7 @@ class StrongCopies(Service):
 
     def request(self, name: str) -> None:
         """Begin to fetch a copy for an open instance, unless that is under way."""
-        opened, _ = self._databases.look_up(name.lower())
+        opened, _ = self._databases.look_up(to_lower(name))
         if opened is not None and opened not in self._waiting and not self._is_stopping:
             self._waiting[opened] = ""
             self._tasks.start(f"copy of {name}", self._copy_until_done(opened))
@@ -108,7 +109,7 @@ class StrongCopies(Service):
     def _sequence_to_copy(self, opened: OpenDatabase) -> strong.Sequence | None:
         """Return the sequence of an instance if it is still open and still needs a copy."""
         records = self._state.records
-        if self._databases.look_up(opened.name.lower())[0] is not opened or not records.has(opened.name):
+        if self._databases.look_up(to_lower(opened.name))[0] is not opened or not records.has(opened.name):
             return None
         if opened.strong is None or opened.is_retired or not opened.strong.member.follower.needs_copy:
             return None

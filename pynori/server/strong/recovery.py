@@ -21,6 +21,7 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import sharding, strong
 from pynori.cluster.state import ClusterState
 from pynori.errors import DiskFull, InvalidArgument, OperationFailed, PynoriError, RequestTimeout, Unavailable
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -108,7 +109,7 @@ class StrongRecovery(Service):
 
     def _has_left(self, name: str, sequence: strong.Sequence) -> bool:
         """Return whether a database is open here, and no longer follows a sequence."""
-        opened, _ = self._databases.look_up(name.lower())
+        opened, _ = self._databases.look_up(to_lower(name))
         return opened is not None and (opened.strong is None or opened.strong.sequence != sequence)
 
     async def _check_survivor(self, opened: OpenDatabase, instance: StrongInstance, force: bool) -> str:

@@ -14,6 +14,7 @@ from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
@@ -179,7 +180,7 @@ class ConsistencyStatus(Service):
 
     def _reported_positions(self, name: str) -> dict[str, int]:
         """Return what the instances last told the sequence, which stands in for those that do not respond."""
-        opened, _ = self._databases.look_up(name.lower())
+        opened, _ = self._databases.look_up(to_lower(name))
         head = None if opened is None or opened.strong is None else opened.strong.head()
         return {} if head is None else head.positions
 
@@ -215,7 +216,7 @@ class ConsistencyStatus(Service):
         }
         problems = []
         for opened, voters in self._strong_databases():
-            if problem := _problem_of(voters, away, is_overdue=opened.name.lower() in overdue_names):
+            if problem := _problem_of(voters, away, is_overdue=to_lower(opened.name) in overdue_names):
                 problems.append(problem.of(opened.name))
         return problems
 

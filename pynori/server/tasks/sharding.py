@@ -8,6 +8,7 @@ from typing import Any
 from pynori.cluster.model.task_definitions import tasks_in_list
 from pynori.errors import NotSupportedInSharding
 from pynori.etl.definitions import Definition, Transform
+from pynori.letters import to_lower
 
 
 def task_refusals(record: Mapping[str, Any]) -> list[str]:
@@ -34,14 +35,14 @@ def _parquet_refusals(task: Definition) -> list[str]:
     """
     if (task.get("FormatVersion") or 1) == 1:
         return []
-    declared = {table["TableName"].lower() for table in task.get("OlapTables") or () if table.get("Columns")}
+    declared = {to_lower(table["TableName"]) for table in task.get("OlapTables") or () if table.get("Columns")}
     transforms = [Transform.of(script) for script in task.get("Transforms") or ()]
     return [
         f"the ETL task '{task['Name']}' must declare the 'Columns' of the table '{name}', so that all shards write "
         "the same ones, or have 'FormatVersion' 1"
         for transform in transforms
         for name in transform.loaded()
-        if name.lower() not in declared
+        if to_lower(name) not in declared
     ]
 
 

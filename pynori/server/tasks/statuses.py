@@ -12,6 +12,7 @@ from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.letters import to_lower
 
 
 class TaskKey(NamedTuple):
@@ -22,7 +23,7 @@ class TaskKey(NamedTuple):
 
 def read_status(state: ClusterState, database: str, task_id: int) -> Mapping[str, Any]:
     """Return the status of a task. It is empty if no node has published one."""
-    status: Mapping[str, Any] = state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {})
+    status: Mapping[str, Any] = state.tables[STATUSES].get(to_lower(database), {}).get(str(task_id), {})
     return status
 
 

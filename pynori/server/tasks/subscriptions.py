@@ -11,6 +11,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, NodesNotReachable, NotSupportedInSharding
+from pynori.letters import to_lower
 from pynori.server.tasks.responsible import runs_tasks
 from pynori.sharding.shards import Network, Shards
 from pynori.subscriptions.definitions import BEGINNING, CONSUMERS, NOW, Entry, Store, settings_in
@@ -82,14 +83,14 @@ class ClusterSubscriptions(Store):
         )
 
     def check_mentor(self, tag: str) -> None:
-        shard_map = self._state.sharded.maps.get(self._database.lower())
+        shard_map = self._state.sharded.maps.get(to_lower(self._database))
         nodes = shard_map.nodes() if shard_map else self._state.records.instances(self._database)
         if tag not in nodes:
             name = plain_name(self._database)
             raise InvalidArgument(f"'MentorNode' must be a node of database '{name}', got '{tag[:40]}'")
 
     async def starts_of_shards(self, start: str) -> dict[str, Any]:
-        if self._network is None or self._database.lower() not in self._state.sharded.maps:
+        if self._network is None or to_lower(self._database) not in self._state.sharded.maps:
             return {}
         if start not in (BEGINNING, NOW):
             raise NotSupportedInSharding(

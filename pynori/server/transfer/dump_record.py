@@ -25,6 +25,7 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import SETTING_NAMES
+from pynori.letters import to_lower
 from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
@@ -217,7 +218,7 @@ class RecordImport:
         kind = task_type(kind_name)
         overrides = {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
         task = named(kind, _without_steering(given) | overrides)
-        if any(other.name.lower() == task["Name"].lower() for _, other in etl_tasks(record)):
+        if any(to_lower(other.name) == to_lower(task["Name"]) for _, other in etl_tasks(record)):
             raise InvalidArgument("the database has an ETL task of this name")
         put_task(record, kind, task, self._state.raft_index + 1)
 

@@ -22,6 +22,7 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.errors import DatabaseDoesNotExist, PynoriError
+from pynori.letters import to_lower
 from pynori.replication.inquiry import inquire
 from pynori.runtime.net.address import Address, without_users
 from pynori.server.server import Server
@@ -109,10 +110,10 @@ class Original:
         """Return the name of a database of this cluster that has this task: the original, or a copy that runs it."""
         state = self._server.state
         for key in state.tables["records"]:
-            if plain_name(key) == self._copy.lower():
+            if plain_name(key) == to_lower(self._copy):
                 continue
             record = state.records.shared(key)
-            is_original = plain_name(key) == self._name.lower()
+            is_original = plain_name(key) == to_lower(self._name)
             for other in all_tasks(record):
                 is_twin = (other.id, other.name) == (restored.id, restored.name)
                 if is_original:

@@ -41,6 +41,7 @@ from pynori.errors import (
     UnknownOutcome,
     with_our_errors,
 )
+from pynori.letters import to_lower
 from pynori.runtime.net.calls import NoResponse
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
@@ -148,7 +149,7 @@ class Coordinator:
         if split.has_own_documents:
             self._admit()
         id = self._rand.random_bytes(16)
-        groups = [self._own.name.lower(), *(shard.name.lower() for shard, _ in split.foreign.values())]
+        groups = [to_lower(self._own.name), *(to_lower(shard.name) for shard, _ in split.foreign.values())]
         transaction = Transaction(id, self._own, self._database.id, groups, wants_timestamp=True)
         attempt = _Attempt(transaction, split, parts, deadline)
         lock = Lock(own, self._own.node)

@@ -28,6 +28,7 @@ from pynori.cluster.model.sharding import Shard
 from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, ShardUnavailable
+from pynori.letters import to_lower
 from pynori.sharding.shards import Instance, Shards
 
 FORMAT_VERSION: Final = 1  # of the notes
@@ -110,7 +111,7 @@ async def find_decision(shards: Shards, transaction: Transaction) -> Verdict:
     except PynoriError as error:
         if not await shards.is_gone(coordinator):
             failure = error
-    groups = [group for group in shards.map.groups if group.name.lower() in transaction.groups]
+    groups = [group for group in shards.map.groups if to_lower(group.name) in transaction.groups]
     instances = [instance for group in groups for instance in instances_of(group) if instance != coordinator]
     states = await ask_part_states(shards, transaction.id, instances)
     if proofs := [state for state in states if isinstance(state, PartState) and state.outcome in PROOFS]:

@@ -18,6 +18,7 @@ from pynori.cluster.model.sharding import State
 from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.errors import ShardUnavailable
+from pynori.letters import to_lower
 from pynori.sharding.inherited_receipts import find_anywhere, find_here
 from pynori.sharding.parts import Split
 from pynori.sharding.shards import Shards
@@ -93,7 +94,7 @@ async def _ask_for_results(shards: Shards, group_name: str, id: bytes, timestamp
 
 def part_receipt_name(group_name: str, id: bytes) -> bytes:
     """Return the name for the results of a part. A merge may bring those of one transaction together."""
-    return receipts.NEVER_EXPIRED + b"p" + sha256(id + group_name.lower().encode()).digest()[:15]
+    return receipts.NEVER_EXPIRED + b"p" + sha256(id + to_lower(group_name).encode()).digest()[:15]
 
 
 def part_results_in(receipt: bytes | None) -> list[bytes] | None:

@@ -24,6 +24,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.kinds import BUCKETS_NOTE, ExtensionCommand, Kind, note_command
 from pynori.errors import DatabaseLoadFailure, PynoriError, with_our_errors
+from pynori.letters import to_lower
 from pynori.limits import MIB
 from pynori.parts.part import Part
 from pynori.runtime.reporting.problems import Problem
@@ -163,7 +164,7 @@ class DatabaseShard(Part):
         """
         if self._state.node_tag in shard.topology.promotables:
             self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
-        shard_map = self._state.sharded.maps.get(shard.name.lower())
+        shard_map = self._state.sharded.maps.get(to_lower(shard.name))
         filling_or_retired = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
         if any(sharding.intersection(group.buckets, shard.buckets) for group in filling_or_retired):
             self._database.tombstones.hold(RESHARDING, 0)

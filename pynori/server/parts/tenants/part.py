@@ -24,6 +24,7 @@ from pynori.config import Settings
 from pynori.documents.database import Database
 from pynori.documents.patch import patch_realm
 from pynori.indexes.indexes import Indexes
+from pynori.letters import to_lower
 from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS, MIB
 from pynori.parts.part import Part
 from pynori.runtime.reporting import log
@@ -140,7 +141,7 @@ class DatabaseLimits(Part):
         self._is_watching = False
 
     def _gate(self) -> Gate:
-        return self._tenants.gates.by_name.get(plain_name(self.name).lower()) or Gate(self.name)
+        return self._tenants.gates.by_name.get(to_lower(plain_name(self.name))) or Gate(self.name)
 
     def _limit_scripts(self, size_bytes: int) -> None:
         for realm in (self._database.id, patch_realm(self._database.id)):

@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from pynori.config import OPTIONS, Settings
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import gates
 from pynori.runtime.scheduling.background import PRIORITIES
 
@@ -32,7 +33,7 @@ class Limit(StrEnum):
 
 
 Limits = Mapping[Limit, int]  # A value of 0 means no limit.
-_OPTIONS = {option.name.lower(): option for option in OPTIONS if option.name.lower().startswith(PREFIX)}
+_OPTIONS = {to_lower(option.name): option for option in OPTIONS if option.name.lower().startswith(PREFIX)}
 
 
 def default_limits(settings: Settings) -> Limits:
@@ -46,7 +47,7 @@ def stated_limits(settings: Mapping[str, object] | None) -> dict[str, str]:
 
 def operators_settings(settings: Mapping[str, object] | None) -> dict[str, str]:
     """Return those of a database's settings that only operators may change, by lower-case name."""
-    stated = {name.strip().lower(): str(value) for name, value in (settings or {}).items() if value is not None}
+    stated = {to_lower(name.strip()): str(value) for name, value in (settings or {}).items() if value is not None}
     return {name: value for name, value in stated.items() if _is_for_operators(name)}
 
 

@@ -17,6 +17,7 @@ from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import ORIGINAL, plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationCanceled, PynoriError, StorageFailed
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
@@ -148,7 +149,7 @@ class Run:
         """Write one backup. Raises ShardMoved, and leaves nothing, if a resharding replaces a shard meanwhile."""
         node = self._node
         opened = self._opened
-        shard_map = node.state.sharded.maps.get(opened.name.lower())
+        shard_map = node.state.sharded.maps.get(to_lower(opened.name))
         if shard_map is None or shard_map.all_shards()[0].number == ORIGINAL:
             self._delivery = Delivery(
                 source_of(opened, node.state, node.clock), self._configuration, self._mark, node.clock

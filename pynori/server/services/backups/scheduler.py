@@ -30,6 +30,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import OperationFailed
+from pynori.letters import to_lower
 from pynori.parts.runner import Host, Task, TaskRunner
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
@@ -73,7 +74,7 @@ class Backups(Service):
         # databases with nothing due.
         self._due_at: dict[str, datetime] = {}
         self._looked_at = clock.now()
-        self._statuses = Statuses(state, lambda database: self._due_at.pop(database.lower(), None))
+        self._statuses = Statuses(state, lambda database: self._due_at.pop(to_lower(database), None))
         slots = asyncio.Semaphore(settings.backups_running_max)
         self._node = Node(
             state, self._statuses, self.places, clock, slots, self._current_plan, databases, sharding.network
@@ -163,7 +164,7 @@ class Backups(Service):
     def shape(self, database: str, task_id: int) -> dict[str, Any]:
         """Return the JSON fields that describe a task's state to clients, in addition to its definition."""
         database = leading_group(self._state, database)
-        plan = self._plans.get(database.lower(), {}).get(task_id)
+        plan = self._plans.get(to_lower(database), {}).get(task_id)
         status = self.status(database, task_id)
         due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
         if isinstance(plan, str):
@@ -188,7 +189,7 @@ class Backups(Service):
         return [(name, plan) for plan in self._plans[database].values() if isinstance(plan, Plan)]
 
     def _current_plan(self, key: TaskKey) -> Plan | None:
-        plan = self._plans.get(key.database.lower(), {}).get(key.task_id)
+        plan = self._plans.get(to_lower(key.database), {}).get(key.task_id)
         return plan if isinstance(plan, Plan) else None
 
     def unusable(self) -> Iterator[tuple[str, BackupTask, str]]:
@@ -237,11 +238,11 @@ class Backups(Service):
         databases = {plain_name(key) for table, key in changed if table == "records"}
         for database in databases & self._state.sharded.maps.keys():
             for group in self._state.sharded.maps[database].groups:
-                self._read_plans(group.name.lower())
+                self._read_plans(to_lower(group.name))
 
     def _follow_statuses(self, key: str) -> None:
         """Let this node's instances of a database release the tombstones that have been backed up."""
-        if key != leading_group(self._state, key).lower():
+        if key != to_lower(leading_group(self._state, key)):
             return
         for opened in {self._databases.look_up(key)[0], *self._sharding.local_instances(key)}:
             if opened is not None:
@@ -252,7 +253,7 @@ class Backups(Service):
         records = self._state.records
         before = self._plans.pop(key, {})
         self._due_at.pop(key, None)
-        is_leading = records.has(key) and leading_group(self._state, key).lower() == key
+        is_leading = records.has(key) and to_lower(leading_group(self._state, key)) == key
         tasks = backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ()
         for task in tasks:
             if not task.is_disabled:

@@ -23,6 +23,7 @@ from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model.records import is_encrypted
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.system.extras import require_extra
 from pynori.runtime.system.host import is_within
@@ -251,7 +252,7 @@ def _enum_name(parent: Mapping[str, Any], name: str, choices: tuple[str, ...]) -
     if parent.get(name) is None:
         return ""
     for number, choice in enumerate(choices):
-        if str(parent[name]).lower() in (choice.lower(), str(number)):
+        if to_lower(str(parent[name])) in (to_lower(choice), str(number)):
             return choice
     raise InvalidArgument(f"'{name}' must be one of {', '.join(choices)}, got {str(parent[name])[:40]!r}")
 

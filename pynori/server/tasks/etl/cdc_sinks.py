@@ -34,6 +34,7 @@ from pynori.cluster.model.strong import is_strong
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
+from pynori.letters import to_lower
 from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -383,5 +384,5 @@ def _failed_row(failure: Failure) -> FailedRow:
 
 
 def _server_and_database(address: SqlAddress) -> tuple[str, str, str, str]:
-    host = "127.0.0.1" if address.host == "localhost" else address.host.lower()
+    host = "127.0.0.1" if address.host == "localhost" else to_lower(address.host)
     return address.kind, host, address.port or "5432", address.database

@@ -16,6 +16,7 @@ from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.letters import to_lower
 from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, typed
 from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIED_IDS, RETRIES, Pipeline, Site
 
@@ -187,6 +188,6 @@ def _objects_in(value: object) -> list[dict[str, Any]]:
 def etl_task_named(record: Definition, name: str) -> tuple[EtlKind, TaskDefinition]:
     """Return the ETL task or CDC sink with a case-insensitive name, and its kind. Raises: InvalidArgument."""
     for kind, task in etl_tasks(record):
-        if task.name.lower() == name.lower():
+        if to_lower(task.name) == to_lower(name):
             return kind, task
     raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")

@@ -25,6 +25,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.etl.folders import Folders
+from pynori.letters import to_lower
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import Clock
@@ -110,7 +111,7 @@ class Site:
     @property
     def database_id(self) -> str:
         """The id that all shards of the database share. A conversion keeps it."""
-        shard_map = self.state.sharded.maps.get(self.database.name.lower())
+        shard_map = self.state.sharded.maps.get(to_lower(self.database.name))
         return self.group_id if shard_map is None else shard_map.id
 
 

@@ -21,6 +21,7 @@ from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
 from pynori.etl.targets.base import Neighbour, Setting, Target
 from pynori.etl.targets.sql import SqlTarget
+from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import Problem
 from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
@@ -115,7 +116,7 @@ class ScriptPipeline(Pipeline):
     @cached_property
     def _as_neighbour(self) -> Neighbour:
         transform = self.setting.transform
-        names = frozenset(map(str.lower, transform.loaded()))
+        names = frozenset(map(to_lower, transform.loaded()))
         return Neighbour(self._source.has, names, transform.id_postfix)
 
     def progress_changed(self) -> None:

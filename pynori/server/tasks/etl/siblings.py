@@ -22,6 +22,7 @@ from pynori.documents.stream.readers import Departure
 from pynori.etl.definitions import Transform
 from pynori.etl.script import Entry
 from pynori.etl.targets.base import HELD_DELETION, Unsent
+from pynori.letters import to_lower
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline
 
 PATIENCE_MS: Final = 250  # scripts that keep up need less, and then no deletion is listed as waiting
@@ -44,12 +45,12 @@ class Siblings:
         self._pipeline = pipeline
         # By the name of each other script, the tables that it loads to.
         self._sibling_tables = {
-            script["Name"]: frozenset(map(str.lower, Transform.of(script).loaded()))
+            script["Name"]: frozenset(map(to_lower, Transform.of(script).loaded()))
             for script in pipeline.task["Transforms"]
             if not script["Disabled"] and script["Name"] != pipeline.name
         }
         own_script = next(script for script in pipeline.task["Transforms"] if script["Name"] == pipeline.name)
-        self._own_tables = frozenset(map(str.lower, Transform.of(own_script).loaded()))
+        self._own_tables = frozenset(map(to_lower, Transform.of(own_script).loaded()))
         # A deletion that is retried has no etag. For each such id, this holds an etag known to be later than it.
         self._retry_etags: dict[str, int] = {}
 

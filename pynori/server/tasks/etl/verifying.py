@@ -26,6 +26,7 @@ from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Position, Source
 from pynori.etl.targets.documents import DocumentTarget
 from pynori.etl.targets.sql import SqlTarget
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.operations import Operation
@@ -158,7 +159,7 @@ def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
 
     def names(script: ScriptPipeline) -> set[str]:
         transform = script.setting.transform
-        return {name.lower() for name in transform.loaded() or transform.collections}
+        return {to_lower(name) for name in transform.loaded() or transform.collections}
 
     may_overlap = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
     return first.destination == second.destination and may_overlap
