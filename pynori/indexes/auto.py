@@ -21,7 +21,7 @@ from typing import Any
 
 from pynori.indexes.definition import AUTO_PREFIX
 from pynori.indexes.fields import DOCUMENT_ID_FIELD, VectorFieldOptions
-from pynori.letters import to_lower
+from pynori.letters import to_lower, to_upper
 from pynori.limits import INDEX_GROUP_SUMS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.values import EMBEDDINGS, TEXT
@@ -393,4 +393,4 @@ def _shown_field(auto_field: AutoField) -> dict[str, Any]:
 
 
 def _upper_first(text: str) -> str:
-    return text[:1].upper() + text[1:]
+    return to_upper(text[:1]) + text[1:]

@@ -18,16 +18,19 @@ _CHARACTERS_CACHED = 8_192
 
 def to_lower(text: AnyStr) -> AnyStr:
     """Return `text.lower()` as it is in Python 3.11."""
-    if text.isascii() or not isinstance(text, str) or not has_newer_character(text):
-        return text.lower()
+    lowered = text.lower()
+    if text.isascii() or not isinstance(text, str) or lowered == text or not has_newer_character(text):
+        return lowered
     runs = [(is_newer, "".join(characters)) for is_newer, characters in groupby(text, _is_newer)]
     return "".join(run if is_newer else run.lower() for is_newer, run in runs)
 
 
-def to_upper(letter: str) -> str:
-    """Return the upper case of one letter, as it is in Python 3.11."""
-    capitals = letter.upper()
-    return letter if has_newer_character(letter + capitals) else capitals
+def to_upper(text: str) -> str:
+    """Return `text.upper()` as it is in Python 3.11."""
+    capitals = text.upper()
+    if not has_newer_character(text + capitals):
+        return capitals
+    return "".join(letter if has_newer_character(letter + letter.upper()) else letter.upper() for letter in text)
 
 
 def count_capitals(text: str) -> int:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from pynori.errors import InvalidQuery
+from pynori.letters import to_upper
 from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Literal, Not, Or, Parameter, Query
 from pynori.rql.functions import misused
 
@@ -103,7 +104,7 @@ def _compare(comparison: str, left: Any, right: Any) -> bool:
         return comparison == "=" and left is right
     (left_kind, left_key), (right_kind, right_key) = _key(left), _key(right)
     if isinstance(left, str) and isinstance(right, str):
-        return _OPERATORS[comparison](left.upper(), right.upper())
+        return _OPERATORS[comparison](to_upper(left), to_upper(right))
     if left_kind != right_kind or left_kind == "other":
         raise InvalidQuery(f"the test of when() cannot compare {left!r:.80} with {right!r:.80}")
     return _OPERATORS[comparison](left_key, right_key)
@@ -122,18 +123,18 @@ def _key(value: Any) -> tuple[str, Any]:
             return "number", number_type(value)
         except ValueError:
             continue
-    return "string", value.upper()
+    return "string", to_upper(value)
 
 
 def _is_in(value: Any, options: list[Any], every: bool) -> bool:
     """As in RavenDB, `all in` asks whether each item of an array is an option, or each option is a single value."""
-    strings = {option.upper() for option in options if isinstance(option, str)}
+    strings = {to_upper(option) for option in options if isinstance(option, str)}
     keys = set(map(_key, options))
     keys_of_others = {_key(option) for option in options if not isinstance(option, str)}
 
     def is_option(item: Any) -> bool:
         if isinstance(item, str):
-            return item.upper() in strings or _key(item) in keys_of_others
+            return to_upper(item) in strings or _key(item) in keys_of_others
         return _key(item) in keys
 
     if isinstance(value, list):

@@ -17,7 +17,7 @@ from pynori.cli.main import Verbs
 from pynori.documents.series.times import time_of
 from pynori.documents.time_rules import ticks_of_due_date
 from pynori.errors import InvalidArgument
-from pynori.letters import has_newer_character, to_lower
+from pynori.letters import has_newer_character, to_lower, to_upper
 from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
 from pynori.text.filters import lower
@@ -92,6 +92,7 @@ def test_the_table_of_newer_characters_is_that_of_unicode_14():
     changed = [character for character in map(chr, range(0x20000)) if to_lower(character) != character]
     assert len(changed) == 1_433
     assert to_lower("A\u03a3\U00010d70") == "a\u03c2\U00010d70"
+    assert to_upper("a\u0264ß") == "A\u0264SS"
     assert to_lower(b"A\xff") == b"a\xff"
 
 
