@@ -34,6 +34,7 @@ from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 from pynori.letters import to_lower
 
 GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
+_TRANSACTION_ENTRY = re.compile(r"(RAFT|TRXN):([0-9]{1,20})-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
 POSITION = "cluster transactions"  # of a database: the raft index of the last transaction that it has applied
 VOIDED = 1  # the result under the request id of a transaction that is never applied
@@ -142,6 +143,13 @@ def stored_bytes(value: StoredValue) -> bytes:
 def guard_index(change_vector: str, transactions_id: str) -> int:
     """The index that a document's guard had when the document got this change vector; 0: it had none."""
     return next((int(index) for index, id in GUARD_INDEX.findall(change_vector) if id == transactions_id), 0)
+
+
+def has_later_transaction(change_vector: str, earlier_vector: str) -> bool:
+    """Return whether a change vector includes a cluster-wide transaction that another one does not."""
+    earlier = {(tag, id): int(number) for tag, number, id in _TRANSACTION_ENTRY.findall(earlier_vector)}
+    entries = _TRANSACTION_ENTRY.findall(change_vector)
+    return any(int(number) > earlier.get((tag, id), 0) for tag, number, id in entries)
 
 
 def check_key(key: str) -> str:

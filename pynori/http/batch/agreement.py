@@ -35,6 +35,7 @@ from pynori.errors import (
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
+from pynori.server.parts.cluster_deletions import deleted_among
 from pynori.server.parts.holds import Check
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
@@ -217,7 +218,7 @@ def _outdated_too_often() -> ConcurrencyError:
 async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
     """Return a raft index as of which no transaction has deleted one of the documents."""
     since = await opened.holds.catch_up(0)
-    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, partial(opened.holds.deleted_among, seen))
+    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, partial(deleted_among, opened.database, seen))
     if deleted:
         raise ClusterTransactionConcurrency(
             "Failed to execute cluster transaction due to the following issues: "

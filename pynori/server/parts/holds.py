@@ -23,8 +23,8 @@ are applied.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -37,8 +37,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, Database
 from pynori.documents.locks import Holder, Lock
 from pynori.documents.trial import try_batch
-from pynori.documents.wire import counts_of, covers
-from pynori.errors import PynoriError, Unavailable, with_our_errors
+from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
@@ -231,26 +230,6 @@ class Holds(Part):
             reported = await self._apply_agreed()
             await self._state.transactions.applied(self._database.name, reported)
         await self._apply_agreed()
-
-    @with_our_errors
-    def deleted_among(self, seen: Mapping[str, str]) -> list[str]:
-        """Return the ids of those documents in `seen` that a cluster-wide transaction has deleted.
-
-        `seen` maps the ids of documents without a guard to the change vectors with which a client has read them. Any
-        thread may call this.
-        """
-        present = counts_of(self._database.change_vector)
-        deleted = []
-        with closing(self._database.snapshot()) as snapshot:
-            for id, vector in seen.items():
-                newest = snapshot.newest(id)
-                if newest is None:  # its tombstone is purged, or it has not arrived yet
-                    is_deleted = bool(counts := counts_of(vector)) and covers(present, counts)
-                else:
-                    is_deleted = newest.kind != "DOCUMENT" and "TRXN:" in newest.change_vector
-                if is_deleted:
-                    deleted.append(id)
-        return deleted
 
     def is_busy(self) -> bool:
         return bool(self._held or self._taking_count or self._database.locks)

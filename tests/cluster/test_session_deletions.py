@@ -1,0 +1,104 @@
+"""A cluster-wide session cannot write what another has deleted, in whichever order a node learns of the deletion."""
+
+import json
+
+import pytest
+
+from tests.cluster.cluster_of_nodes import run
+from tests.cluster.test_checked_versions import (
+    USERS,
+    apply_transactions,
+    authors_of,
+    converge,
+    delete_with_precedence,
+    pause,
+    pause_all,
+)
+from tests.http.conftest import Api
+from tests.replication.test_links import database, is_accepted, is_linked, put
+from tests.waiting import until
+
+DELETION = {"Type": "DELETE"}
+UPDATE = {"Type": "PUT", "Document": {"by": "session", **USERS}}
+
+
+async def create_database(cluster, resolves=False):
+    nodes = await cluster.of(2)
+    record = {"DatabaseName": "db", "ConflictSolverConfig": {"ResolveToLatest": resolves}}
+    await nodes[0].server.databases.create(record, 2)
+    await until(lambda: all(is_linked(node, 1) for node in nodes))
+    return nodes
+
+
+async def save(node, command, loaded_version):
+    commands = [command | {"Id": "users/1", "OriginalChangeVector": loaded_version}]
+    body = {"Commands": commands, "TransactionMode": "ClusterWide"}
+    return await Api(node.server, node.listener).call("POST", "/databases/db/bulk_docs", body)
+
+
+async def assert_refused(node, loaded_version):
+    for command in (DELETION, UPDATE):
+        response = await save(node, command, loaded_version)
+        assert response.status == 409
+        assert "was deleted after it had been loaded" in json.loads(response.body)["Message"]
+
+
+def test_a_node_that_never_had_the_document_refuses(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        pause_all(nodes)
+        version = await put(a, "users/1", by="first", **USERS)
+        assert (await save(a, DELETION, version)).status == 201
+        await assert_refused(b, version)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("resolves", [False, True], ids=["conflict", "resolved"])
+def test_a_node_refuses_that_got_the_tombstone_before_the_transaction(tmp_path, resolves):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster, resolves)
+        pause(a)
+        version = await put(a, "users/1", by="first", **USERS)
+        async with a.server.databases.find("db").transactions.standing_still():
+            await delete_with_precedence(b, "users/1")
+            await apply_transactions([b])
+            await until(lambda: is_accepted(b))
+            await until(lambda: authors_of(a, "users/1") == ([] if resolves else ["deletion", "first"]))
+        await assert_refused(a, version)
+        await converge(nodes)
+        for node in nodes:
+            await assert_refused(node, version)
+
+    run(tmp_path, steps)
+
+
+def test_a_node_refuses_that_got_the_document_after_the_transaction(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        pause_all(nodes)
+        version = await put(a, "users/1", by="first", **USERS)
+        async with a.server.databases.find("db").transactions.standing_still():
+            await delete_with_precedence(b, "users/1")
+            await apply_transactions([b])
+            pause(a, False)
+            await until(lambda: database(b).conflict_count)
+            await assert_refused(b, version)
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_from_before_the_load_is_no_obstacle(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        await delete_with_precedence(a, "users/1")
+        await converge(nodes)
+        pause_all(nodes)
+        version = await put(a, "users/1", by="later", **USERS)
+        assert (await save(b, UPDATE, version)).status == 201
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
+
+    run(tmp_path, steps)
