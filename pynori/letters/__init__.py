@@ -19,7 +19,9 @@ _CHARACTERS_CACHED = 8_192
 def to_lower(text: AnyStr) -> AnyStr:
     """Return `text.lower()` as it is in Python 3.11."""
     lowered = text.lower()
-    if text.isascii() or not isinstance(text, str) or lowered == text or not has_newer_character(text):
+    if text.isascii() or not isinstance(text, str):
+        return lowered
+    if lowered == text or not has_newer_character(text):
         return lowered
     runs = [(is_newer, "".join(characters)) for is_newer, characters in groupby(text, _is_newer)]
     return "".join(run if is_newer else run.lower() for is_newer, run in runs)
