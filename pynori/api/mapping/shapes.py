@@ -25,6 +25,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 import msgspec
 
 from pynori.api.mapping.forward_references import complete_inner_models, is_complete, try_to_complete
+from pynori.api.mapping.hidden_types import reveal_hidden_types
 from pynori.api.mapping.history import refuse_as_default, split_annotation, split_notes
 from pynori.api.mapping.inspection import annotations_of
 from pynori.api.mapping.naming_rules import with_derived_names
@@ -162,6 +163,7 @@ def _shape_of(owner: Any) -> Shape | None:
         return _of_pydantic(model)
     is_passive = not hasattr(model, "__post_init__") and not hasattr(model, "__attrs_post_init__")
     if issubclass(model, msgspec.Struct):
+        reveal_hidden_types(model)
         fields = [
             _field(
                 model,
@@ -176,6 +178,7 @@ def _shape_of(owner: Any) -> Shape | None:
     is_typed_dict = issubclass(model, dict) and hasattr(model, "__required_keys__")
     if not (is_typed_dict or hasattr(model, "__attrs_attrs__") or dataclasses.is_dataclass(model)):
         return None
+    reveal_hidden_types(model)
     hints = typing.get_type_hints(model, localns={model.__name__: model}, include_extras=True)
     hints = {name: bind_field(owner, name, kind) for name, kind in hints.items()}
     if is_typed_dict:
