@@ -1,6 +1,7 @@
 """A cluster-wide session cannot write what another has deleted, in whichever order a node learns of the deletion."""
 
 import json
+from contextlib import closing
 
 import pytest
 
@@ -100,5 +101,43 @@ def test_a_deletion_from_before_the_load_is_no_obstacle(tmp_path):
         assert (await save(b, UPDATE, version)).status == 201
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
+
+    run(tmp_path, steps)
+
+
+async def purge_at(node, nodes):
+    await apply_transactions(nodes)
+    await put(node, "users/2")
+    await converge(nodes)
+    await until(lambda: len({database(each).change_vector for each in nodes}) == 1)
+    await database(node).tombstones.purge()
+    with closing(database(node).snapshot()) as snapshot:
+        assert snapshot.newest("users/1") is None
+
+
+@pytest.mark.parametrize("was_deleted_before", [False, True])
+def test_a_node_refuses_that_has_purged_the_tombstone(tmp_path, was_deleted_before):
+    async def steps(cluster):
+        nodes = a, _ = await create_database(cluster)
+        if was_deleted_before:
+            await delete_with_precedence(a, "users/1")
+            await converge(nodes)
+        version = await put(a, "users/1", by="first", **USERS)
+        await converge(nodes)
+        assert (await save(a, DELETION, version)).status == 201
+        await purge_at(a, nodes)
+        await assert_refused(a, version)
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_that_the_author_of_the_document_has_purged_is_no_obstacle(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        await delete_with_precedence(a, "users/1")
+        await purge_at(a, nodes)
+        pause_all(nodes)
+        version = await put(a, "users/1", by="later", **USERS)
+        assert (await save(b, UPDATE, version)).status == 201
 
     run(tmp_path, steps)

@@ -218,7 +218,8 @@ def _outdated_too_often() -> ConcurrencyError:
 async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
     """Return a raft index as of which no transaction has deleted one of the documents."""
     since = await opened.holds.catch_up(0)
-    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, partial(deleted_among, opened.database, seen))
+    find_deleted = partial(deleted_among, opened.database, seen, opened.transactions.applied_vector)
+    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, find_deleted)
     if deleted:
         raise ClusterTransactionConcurrency(
             "Failed to execute cluster transaction due to the following issues: "

@@ -9,10 +9,10 @@ that has yet to apply the transaction. There it can be in conflict with the docu
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 
-from pynori_core.documents import StreamItem
+from pynori_core.documents import StreamItem, Version, merge_vectors
 
 from pynori.cluster.model.compare_exchange import has_later_transaction
 from pynori.documents.database import Database
@@ -21,12 +21,13 @@ from pynori.errors import with_our_errors
 
 
 @with_our_errors
-def deleted_among(database: Database, seen: Mapping[str, str]) -> list[str]:
+def deleted_among(database: Database, seen: Mapping[str, str], applied_vector: str) -> list[str]:
     """Return the ids of those documents in `seen` that a cluster-wide transaction has deleted.
 
-    `seen` maps the ids to the change vectors with which a client has read the documents. Any thread may call this.
+    `seen` maps the ids to the change vectors with which a client has read the documents. `applied_vector` covers the
+    transactions that the instance has applied. Any thread may call this.
     """
-    present = counts_of(database.change_vector)
+    present = counts_of(merge_vectors(database.change_vector, applied_vector))
     deleted = []
     with closing(database.snapshot()) as snapshot:
         for id, seen_vector in seen.items():
@@ -35,20 +36,27 @@ def deleted_among(database: Database, seen: Mapping[str, str]) -> list[str]:
                 counts = counts_of(seen_vector)
                 is_deleted = bool(counts) and covers(present, counts)
             else:
-                vectors = _vectors_of_deletions(database, id, newest)
-                is_deleted = any(has_later_transaction(vector, seen_vector) for vector in vectors)
+                deletions = _deletions_of(database, id, newest)
+                is_deleted = any(_is_later(deletion, seen_vector, database.id) for deletion in deletions)
             if is_deleted:
                 deleted.append(id)
     return deleted
 
 
-def _vectors_of_deletions(database: Database, id: str, newest: StreamItem | None) -> list[str]:
-    """Return the change vector of a tombstone, or those of the deletions among the versions of a conflict."""
-    while newest is not None and newest.kind == "CONFLICT":
+def _deletions_of(database: Database, id: str, newest: StreamItem | None) -> Sequence[StreamItem | Version]:
+    """Return the tombstone of an id, or the deletions among the versions of its conflict."""
+    if newest is not None and newest.kind == "CONFLICT":
         if versions := database.conflicts(id):
-            return [version.change_vector for version in versions if version.json is None]
+            return [version for version in versions if version.json is None]
         with closing(database.snapshot()) as snapshot:  # The conflict has been resolved meanwhile.
             newest = snapshot.newest(id)
     if newest is None or newest.kind == "DOCUMENT":
         return []
-    return [newest.change_vector]
+    return [newest]
+
+
+def _is_later(deletion: StreamItem | Version, seen_vector: str, instance_id: str) -> bool:
+    """Return whether a deletion stems from a transaction that came after the version with `seen_vector`."""
+    if counts_of(seen_vector).get(instance_id, 0) >= deletion.etag:
+        return False  # The version's author had received the deletion, and may have purged it with its `RAFT` entry.
+    return has_later_transaction(deletion.change_vector, seen_vector)
