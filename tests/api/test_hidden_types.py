@@ -72,19 +72,27 @@ class Lease:
         return self.start
 
 
+def with_note(model):
+    model.__annotations__["note"] = str
+    return model
+
+
 @dataclasses.dataclass
+@with_note
 class Label:
     printed: date
-    date: str = ""
+
+    def date(self):
+        return self.printed
 
 
 @dataclasses.dataclass
 class Tagged:
     Kind = Literal["new", "used"]
-    SIZE_MAX = 3
+    range = (1, 3)
 
     kind: Kind
-    code: Annotated[str, msgspec.Meta(max_length=SIZE_MAX)]
+    code: Annotated[str, msgspec.Meta(max_length=range[1])]
     days: list[date]
 
     def list(self):

@@ -2,16 +2,20 @@
 
 From Python 3.14 on, annotations are evaluated after the body of their class, and see all of its members. Up to 3.13 the
 name means the type. msgspec reads the annotations from the class itself, so they are corrected there.
+
+Only slots, methods and properties count as hiding. A constant or an alias in the class may be what an annotation means.
 """
 
 from __future__ import annotations
 
 import builtins
-from collections import ChainMap
-from types import CellType, FunctionType, MemberDescriptorType, ModuleType
-from typing import Any, get_origin
+import dis
+from collections.abc import Mapping
+from types import CellType, FunctionType
+from typing import Any
 
 _MEMBERS_VARIABLE = "__classdict__"  # where the function `__annotate__` finds the members of its class
+_EVALUATED = "__annotations_cache__"  # where a class keeps the result of that function
 _FORMAT_VALUE = 1  # annotationlib.Format.VALUE
 
 
@@ -24,30 +28,27 @@ def reveal_hidden_types(model: type) -> None:
 
 
 def _reveal_in(model: type, annotate: FunctionType) -> None:
-    code = annotate.__code__
-    cells = dict(zip(code.co_freevars, annotate.__closure__ or (), strict=True))
+    cells = dict(zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True))
     # A class with slots may be a copy. The function then refers to the original, which is empty once it is collected.
-    members = {**vars(model), **cells[_MEMBERS_VARIABLE].cell_contents}
-    outer_names = ChainMap(annotate.__globals__, vars(builtins))
-    hiding = {name for name in code.co_names if name in members and _hides(members[name], outer_names.get(name))}
+    members = dict(cells[_MEMBERS_VARIABLE].cell_contents or vars(model))
+    hiding = _hiding_names(annotate, members)
     if not hiding:
         return
     cells[_MEMBERS_VARIABLE] = CellType({name: member for name, member in members.items() if name not in hiding})
-    corrected = FunctionType(code, annotate.__globals__, closure=tuple(cells.values()))
-    model.__annotations__ = corrected(_FORMAT_VALUE)
+    corrected = FunctionType(annotate.__code__, annotate.__globals__, closure=tuple(cells.values()))
+    evaluated = vars(model).get(_EVALUATED, {})  # A decorator may have added to them.
+    model.__annotations__ = evaluated | corrected(_FORMAT_VALUE)
 
 
-def _hides(member: Any, outer_value: Any) -> bool:
-    """Return whether an annotation means `outer_value`, although its class has a member of the same name."""
-    if outer_value is None:
-        return False
-    if isinstance(member, MemberDescriptorType):  # A slot does not exist while the body of its class runs.
-        return True
-    return _is_type(outer_value) and not _is_type(member)
-
-
-def _is_type(value: Any) -> bool:
-    """Return whether a value is a class, a construct of `typing`, or a module that may have those."""
-    if isinstance(value, type | ModuleType):
-        return True
-    return get_origin(value) is not None or type(value).__module__ == "typing"
+def _hiding_names(annotate: FunctionType, members: Mapping[str, Any]) -> set[str]:
+    """Return the names that the annotations look up among the members, but that mean something outside the class."""
+    instructions = dis.get_instructions(annotate)
+    used_names = {step.argval for step in instructions if step.opname == "LOAD_FROM_DICT_OR_GLOBALS"}
+    hiding = set()
+    for name in used_names & members.keys():
+        outer_value = annotate.__globals__.get(name, vars(builtins).get(name))
+        is_descriptor = hasattr(type(members[name]), "__get__")
+        is_outer_function = isinstance(outer_value, FunctionType)  # An annotation may name the class's own instead.
+        if is_descriptor and outer_value is not None and not is_outer_function:
+            hiding.add(name)
+    return hiding
