@@ -193,6 +193,34 @@ def test_the_checks_of_a_batch_do_not_count_against_its_size(connect):
     assert wide.get(ids[0]) is None
 
 
+@pytest.mark.parametrize("is_first_cluster_wide", [False, True])
+@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session"}}])
+def test_a_session_tells_a_document_that_was_created_again_from_the_deleted_one(
+    connect, command, is_first_cluster_wide
+):
+    db = connect()
+    with HttpClient(db.backend.server_url()) as client:
+
+        def save(command, version):
+            commands = [command | {"Id": "vouchers/1", "OriginalChangeVector": version}]
+            body = {"Commands": commands, "TransactionMode": "ClusterWide"}
+            return client.call("POST", database_path(db.name, "/bulk_docs"), body)
+
+        first = connect(cluster_wide=is_first_cluster_wide).put("vouchers/1", {"by": "first"}).change_vector
+        for handle in map(connect, range(3)):
+            wait_until(lambda handle=handle: handle.get("vouchers/1"))
+        save({"Type": "DELETE"}, first)
+        second = db.put("vouchers/1", {"by": "second"}).change_vector
+        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
+            save(command, first)
+        assert db.get("vouchers/1")["by"] == "second"
+        save(command, second)
+        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
+            save(command, second)
+    stored = db.get("vouchers/1")
+    assert stored is None if command["Type"] == "DELETE" else stored["by"] == "session"
+
+
 def test_a_session_of_an_official_client_cannot_delete_what_another_has_deleted(connect):
     """Such a session names the version that it has loaded, and an ordinary document has no guard."""
     db = connect()

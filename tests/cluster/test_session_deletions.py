@@ -141,3 +141,20 @@ def test_a_deletion_that_the_author_of_the_document_has_purged_is_no_obstacle(tm
         assert (await save(b, UPDATE, version)).status == 201
 
     run(tmp_path, steps)
+
+
+def test_a_guard_that_was_deleted_does_not_match_a_document_from_after_the_purge(tmp_path):
+    async def steps(cluster):
+        nodes = a, _ = await create_database(cluster)
+        assert (await save(a, UPDATE, None)).status == 201
+        version = database(a).head("users/1").change_vector
+        assert (await save(a, DELETION, version)).status == 201
+        await purge_at(a, nodes)
+        await put(a, "users/1", by="later", **USERS)
+        response = await save(a, UPDATE, version)
+        assert response.status == 409
+        (violation,) = json.loads(response.body)["ConcurrencyViolations"]
+        assert violation["Expected"] > violation["Actual"] == 0
+        assert authors_of(a, "users/1") == ["later"]
+
+    run(tmp_path, steps)

@@ -35,8 +35,8 @@ from pynori.errors import (
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
-from pynori.server.parts.cluster_deletions import deleted_among
 from pynori.server.parts.holds import Check
+from pynori.server.parts.loaded_versions import find_outdated
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
@@ -218,12 +218,18 @@ def _outdated_too_often() -> ConcurrencyError:
 async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
     """Return a raft index as of which no transaction has deleted one of the documents."""
     since = await opened.holds.catch_up(0)
-    find_deleted = partial(deleted_among, opened.database, seen, opened.transactions.applied_vector)
+    transactions = opened.transactions
+    applied_vector = transactions.applied_vector
+
+    def find_deleted() -> list[str]:
+        outdated = find_outdated(opened.database, seen, applied_vector, transactions.id)
+        return [id for id in outdated if not transactions.has_guard(id)]  # The cluster refuses the others.
+
     deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, find_deleted)
     if deleted:
         raise ClusterTransactionConcurrency(
             "Failed to execute cluster transaction due to the following issues: "
-            f"document '{deleted[0]}' was deleted after it had been loaded",
+            f"document '{deleted[0]}' was deleted after it had been loaded, or written without a guard",
             [{"Id": id, "Type": "Document", "Expected": 0, "Actual": 0} for id in deleted],
         )
     return since

@@ -7,7 +7,7 @@ seen, and the cluster refuses the transaction if the guard has a different one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from pynori.cluster.model.compare_exchange import GUARD_INDEX as GUARD_INDEX
@@ -36,6 +36,7 @@ class Proposal:
         self._restored_guard = restored_guard
         self.documents: list[dict[str, Any]] = []
         self.unguarded: dict[str, str] = {}  # the change vectors of those that the client has read without a guard
+        self._guarded: dict[str, str] = {}  # and of those that it has read with one
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
         self._rand = rand
@@ -75,9 +76,27 @@ class Proposal:
         if not vector:
             return 0
         index = guard_index(vector, self._transactions_id) or self._restored_guard(id)
-        if not index:
-            self.unguarded[id] = vector
+        loaded = self._guarded if index else self.unguarded
+        loaded[id] = vector
         return index
+
+    def drop_missing_guards(self, violations: Sequence[Mapping[str, Any]]) -> bool:
+        """Treat the documents whose guards do not exist as unguarded, and return whether no other violation remains.
+
+        A change vector can name a guard that is gone, because an ordinary write inherits the entries of a tombstone.
+        """
+        missing = {each["Id"] for each in violations if self._is_of_missing_guard(each)}
+        if not missing or not all(map(self._is_of_missing_guard, violations)):
+            return False
+        for id in missing:
+            self.unguarded[id] = self._guarded.pop(id)
+        for write in self.documents:
+            if write["id"] in missing and write["guard"]:
+                write["guard"] = 0
+        return True
+
+    def _is_of_missing_guard(self, violation: Mapping[str, Any]) -> bool:
+        return violation["Type"] == "Document" and not violation["Actual"] and violation["Id"] in self._guarded
 
 
 def check_id(id: str) -> None:

@@ -11,6 +11,7 @@ repetition.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
+from contextlib import suppress
 from dataclasses import astuple
 from functools import partial
 from itertools import chain, starmap
@@ -95,7 +96,20 @@ async def make_proposal(
 
 
 async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> int:
-    """Have the cluster agree on a transaction under its guards, and return its raft index."""
+    """Have the cluster agree on a transaction, and return its raft index.
+
+    A document is checked by its guard if it has one, and otherwise by an instance (`server/parts/loaded_versions.py`).
+    """
+    try:
+        return await _agree_under_guards(request, proposal, agreement)
+    except ClusterTransactionConcurrency as refusal:
+        if await is_supported(request.server.state) and proposal.drop_missing_guards(refusal.violations):
+            with suppress(ClusterTransactionConcurrency):  # The first refusal names the guards that the client saw.
+                return await _agree_under_guards(request, proposal, agreement)
+        raise
+
+
+async def _agree_under_guards(request: Request, proposal: Proposal, agreement: Agreement) -> int:
     state, request_id = request.server.state, request.raft_request_id()
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")

@@ -200,6 +200,12 @@ class ClusterTransactions(Part):
                     }
         return guards
 
+    def has_guard(self, id: str) -> bool:
+        """Return whether a document has a guard, as far as this node knows. Any thread may call this."""
+        with contextlib.suppress(CompareExchangeKeyTooBig):
+            return self._state.compare_exchange.get(self._name, GUARD_PREFIX + id) is not None
+        return False
+
     def catch_up_soon(self) -> None:
         """Start a background task that applies the committed transactions. A failure is retried."""
         if not self._is_due:
@@ -250,6 +256,11 @@ class ClusterTransactions(Part):
 
     def problems(self) -> list[Problem]:
         return [Problem("cluster-transactions", self._failure)] if self._failure else []
+
+    @property
+    def id(self) -> str:
+        """The id in the `TRXN` entries of the database's change vectors."""
+        return self._topology.transactions_id
 
     @property
     def last_applied(self) -> int:

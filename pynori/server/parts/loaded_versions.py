@@ -1,0 +1,71 @@
+"""Decides for documents without a guard whether a cluster-wide transaction has written them since a session's load.
+
+A deletion removes the guard, so the cluster's state cannot tell. An instance that has applied the transactions can.
+
+**Invariant:** whatever an instance stores for an id after a transaction has written it has the `RAFT` entry of that
+command or of a later one, until a tombstone is purged. That holds for a tombstone, for a document that an ordinary
+write has created on top of it, and for a version of a conflict. The `TRXN` entry alone would not do, because an
+instance that lacked the document leaves it out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+
+from pynori_core.documents import StreamItem, Version, merge_vectors
+
+from pynori.cluster.model.compare_exchange import guard_index, has_later_transaction
+from pynori.documents.database import Database
+from pynori.documents.wire import counts_of, covers
+from pynori.errors import with_our_errors
+
+
+@with_our_errors
+def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: str, transactions_id: str) -> list[str]:
+    """Return the ids in `seen` whose loaded versions a cluster-wide transaction has replaced or deleted.
+
+    `seen` maps the ids to the change vectors with which a client has read the documents. `applied_vector` covers the
+    transactions that the instance has applied. Any thread may call this.
+    """
+    present = counts_of(merge_vectors(database.change_vector, applied_vector))
+    outdated = []
+    with closing(database.snapshot()) as snapshot:
+        for id, seen_vector in seen.items():
+            newest = snapshot.newest(id)
+            former_guard = guard_index(seen_vector, transactions_id)
+            if former_guard and former_guard != _inherited_guard(newest, transactions_id):
+                is_outdated = True
+            elif newest is None:  # its tombstone is purged, or it has not arrived yet
+                counts = counts_of(seen_vector)
+                is_outdated = bool(counts) and covers(present, counts)
+            else:
+                versions = _versions_of(database, id, newest)
+                is_outdated = any(_is_later(version, seen_vector, database.id) for version in versions)
+            if is_outdated:
+                outdated.append(id)
+    return outdated
+
+
+def _inherited_guard(newest: StreamItem | None, transactions_id: str) -> int:
+    """Return the index of the guard that a stored document names, or 0. An ordinary write takes it from a tombstone."""
+    if newest is None or newest.kind != "DOCUMENT":
+        return 0
+    return guard_index(newest.change_vector, transactions_id)
+
+
+def _versions_of(database: Database, id: str, newest: StreamItem) -> Sequence[StreamItem | Version]:
+    """Return the document or the tombstone of an id, or the versions of its conflict."""
+    if newest.kind != "CONFLICT":
+        return [newest]
+    if versions := database.conflicts(id):
+        return versions
+    with closing(database.snapshot()) as snapshot:  # The conflict has been resolved meanwhile.
+        return [snapshot.newest(id) or newest]
+
+
+def _is_later(version: StreamItem | Version, seen_vector: str, instance_id: str) -> bool:
+    """Return whether a version stems from a transaction that came after the one with `seen_vector`."""
+    if counts_of(seen_vector).get(instance_id, 0) >= version.etag:
+        return False  # The author of the latter had received it, and may have purged it with its `RAFT` entry.
+    return has_later_transaction(version.change_vector, seen_vector)
