@@ -103,7 +103,7 @@ async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> i
     try:
         return await _agree_under_guards(request, proposal, agreement)
     except ClusterTransactionConcurrency as refusal:
-        if await is_supported(request.server.state) and proposal.drop_missing_guards(refusal.violations):
+        if proposal.drop_missing_guards(refusal.violations) and await is_supported(request.server.state):
             with suppress(ClusterTransactionConcurrency):  # The first refusal names the guards that the client saw.
                 return await _agree_under_guards(request, proposal, agreement)
         raise

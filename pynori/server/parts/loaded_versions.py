@@ -2,10 +2,13 @@
 
 A deletion removes the guard, so the cluster's state cannot tell. An instance that has applied the transactions can.
 
-**Invariant:** whatever an instance stores for an id after a transaction has written it has the `RAFT` entry of that
+**Invariant:** whatever an instance stores for an id after a transaction has changed it has the `RAFT` entry of that
 command or of a later one, until a tombstone is purged. That holds for a tombstone, for a document that an ordinary
 write has created on top of it, and for a version of a conflict. The `TRXN` entry alone would not do, because an
-instance that lacked the document leaves it out.
+instance that lacked the document leaves it out. A deletion that finds nothing is no change, and may leave no entry.
+
+The converse does not hold. A document can take the entry from an older tombstone that another instance has kept. A
+session that loaded it before that is refused needlessly, and succeeds when it has loaded it again.
 """
 
 from __future__ import annotations
