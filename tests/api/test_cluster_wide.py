@@ -221,6 +221,30 @@ def test_a_session_tells_a_document_that_was_created_again_from_the_deleted_one(
     assert stored is None if command["Type"] == "DELETE" else stored["by"] == "session"
 
 
+@pytest.mark.parametrize("is_checked", [False, True])
+@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session"}}])
+def test_a_session_notices_a_deletion_that_found_only_the_guard(connect, command, is_checked):
+    db = connect()
+    with HttpClient(db.backend.server_url()) as client:
+
+        def save(command, version, mode="ClusterWide"):
+            commands = [command | {"Id": "vouchers/1", "OriginalChangeVector": version}]
+            body = {"Commands": commands, "TransactionMode": mode}
+            return client.call("POST", database_path(db.name, "/bulk_docs"), body)
+
+        first = connect(**WIDE).put("vouchers/1", {"by": "first"}).change_vector
+        handles = [connect(turn) for turn in range(3)]
+        wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
+        db.delete("vouchers/1")
+        wait_until(lambda: not any(handle.get("vouchers/1") for handle in handles))
+        save({"Type": "DELETE"}, None, "ClusterWideChecked" if is_checked else "ClusterWide")
+        db.put("vouchers/1", {"by": "second"})
+        wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
+        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
+            save(command, first)
+    assert db.get("vouchers/1")["by"] == "second"
+
+
 def test_a_session_of_an_official_client_cannot_delete_what_another_has_deleted(connect):
     """Such a session names the version that it has loaded, and an ordinary document has no guard."""
     db = connect()

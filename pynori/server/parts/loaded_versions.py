@@ -9,6 +9,10 @@ instance that lacked the document leaves it out. A deletion that finds nothing i
 
 The converse does not hold. A document can take the entry from an older tombstone that another instance has kept. A
 session that loaded it before that is refused needlessly, and succeeds when it has loaded it again.
+
+A loaded version may name a guard that is gone. Either a deletion has removed the guard since the load, or an ordinary
+write had taken the entry from a tombstone. Only the second leaves the stored version as it was loaded, so any other
+version is refused.
 """
 
 from __future__ import annotations
@@ -36,9 +40,8 @@ def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: s
     with closing(database.snapshot()) as snapshot:
         for id, seen_vector in seen.items():
             newest = snapshot.newest(id)
-            former_guard = guard_index(seen_vector, transactions_id)
-            if former_guard and former_guard != _inherited_guard(newest, transactions_id):
-                is_outdated = True
+            if guard_index(seen_vector, transactions_id):
+                is_outdated = not _is_unchanged(newest, seen_vector)
             elif newest is None:  # its tombstone is purged, or it has not arrived yet
                 counts = counts_of(seen_vector)
                 is_outdated = bool(counts) and covers(present, counts)
@@ -50,11 +53,11 @@ def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: s
     return outdated
 
 
-def _inherited_guard(newest: StreamItem | None, transactions_id: str) -> int:
-    """Return the index of the guard that a stored document names, or 0. An ordinary write takes it from a tombstone."""
+def _is_unchanged(newest: StreamItem | None, seen_vector: str) -> bool:
+    """Return whether the stored document is the version that a client has loaded."""
     if newest is None or newest.kind != "DOCUMENT":
-        return 0
-    return guard_index(newest.change_vector, transactions_id)
+        return False
+    return counts_of(newest.change_vector) == counts_of(seen_vector)
 
 
 def _versions_of(database: Database, id: str, newest: StreamItem) -> Sequence[StreamItem | Version]:
