@@ -2,10 +2,10 @@
 
 import asyncio
 import json
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from msgspec.structs import astuple
 
 import pynori
 from pynori import errors
@@ -233,7 +233,7 @@ def test_a_hold_whose_proposer_is_silent_ends_only_when_its_transaction_cannot_c
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since, _ = astuple(await opened.holds.take("forgotten", 0, trial, {"users/1": []}))
+        since = (await opened.holds.take("forgotten", 0, trial, {"users/1": []})).since
         await database(a).put("users/1", b'{"by": "ordinary"}')
         basis = Basis("db", opened.group_id, "A", since, ["users/1"])
         documents = [{"id": "users/1", "document": json.dumps({"by": "late"}), "guard": None}]
@@ -318,6 +318,9 @@ def test_the_golden_commands_are_applied(tmp_path):
         assert database(node).head("users/1").change_vector.startswith("B:7-BBBBBBBBBBBBBBBBBBBBBA, C:9-")
         with pytest.raises(errors.RaftConcurrency):
             await propose(TRANSACT, golden[TRANSACT], 4)
+        await opened.transactions.catch_up((await propose(TRANSACT, golden["deletion with precedence"], 4))[0])
+        with closing(database(node).snapshot()) as snapshot:
+            assert "D:4-DDDDDDDDDDDDDDDDDDDDDA" in snapshot.newest("users/1").change_vector
         await propose("once", golden["once"])
         with pytest.raises(errors.RequestIdExpired):
             await node.state.transactions.propose_on([], "db", [], golden[TRANSACT]["documents"], "golden")
@@ -333,7 +336,7 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since, _ = astuple(await opened.holds.take("interrupted", 0, trial, {"users/1": []}))
+        since = (await opened.holds.take("interrupted", 0, trial, {"users/1": []})).since
         await a.stop()
         await a.start()
         await a.server.databases.catch_up("db")

@@ -1,9 +1,11 @@
 """A cluster-wide session cannot write what another has deleted, in whichever order a node learns of the deletion."""
 
+import asyncio
 import json
 from contextlib import closing
 
 import pytest
+from pynori_core.documents import add_frame
 
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -156,5 +158,28 @@ def test_a_guard_that_was_deleted_does_not_match_a_document_from_after_the_purge
         (violation,) = json.loads(response.body)["ConcurrencyViolations"]
         assert violation["Expected"] > violation["Actual"] == 0
         assert authors_of(a, "users/1") == ["later"]
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_update", [False, True], ids=["created", "updated"])
+@pytest.mark.parametrize(("is_at_author", "is_loaded"), [(True, True), (False, True), (True, False)])
+def test_a_deleted_version_that_arrives_late_makes_no_conflict(tmp_path, is_at_author, is_loaded, is_update):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        if is_update:
+            await put(a, "users/1", by="first", **USERS)
+            await converge(nodes)
+        pause_all(nodes)
+        version = await put(a, "users/1", by="last", **USERS)
+        in_flight = await asyncio.to_thread(database(a).outgoing, 0, "", 100, 10_000)
+        assert (await save(a if is_at_author else b, DELETION, version if is_loaded else None)).status == 201
+        await apply_transactions(nodes)
+        batch = database(b).batch()
+        add_frame(batch, in_flight.frame, "")
+        await database(b).apply_batch(batch)
+        assert authors_of(b, "users/1") == []
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
 
     run(tmp_path, steps)

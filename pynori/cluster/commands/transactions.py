@@ -156,7 +156,15 @@ def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
     count: int = view.get("cluster_transactions", group) or 0
     view.put("cluster_transactions", group, count + len(documents))
     commands = [DocumentCommand(each["id"], each["document"]) for each in documents]
-    transaction = Transaction(index, count + 1, fields["guarded"], commands, fields["ticks"], _checked(fields, group))
+    transaction = Transaction(
+        index,
+        count + 1,
+        fields["guarded"],
+        commands,
+        fields["ticks"],
+        _checked(fields, group),
+        _tombstone_vector(fields, group),
+    )
     view.put(TRANSACTIONS, transaction_place(record, index), msgspec.json.encode(transaction))
 
 
@@ -165,6 +173,14 @@ def _checked(fields: Fields, group: str) -> CheckedVersions | msgspec.UnsetType:
     for basis in fields.get("bases", ()):
         if basis["group"] == group and basis.get("versions") is not None:
             return msgspec.convert(basis["versions"], CheckedVersions)
+    return msgspec.UNSET
+
+
+def _tombstone_vector(fields: Fields, group: str) -> str | msgspec.UnsetType:
+    """Return the change vector that a transaction's tombstones in a group cover, if an instance has named one."""
+    for basis in fields.get("bases", ()):
+        if basis["group"] == group and basis.get("tombstone_vector"):
+            return str(basis["tombstone_vector"])
     return msgspec.UNSET
 
 

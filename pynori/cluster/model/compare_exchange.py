@@ -87,6 +87,7 @@ class Transaction(msgspec.Struct, frozen=True):
     commands: list[DocumentCommand]
     ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
     checked: CheckedVersions | msgspec.UnsetType = msgspec.UNSET  # only of a checked transaction
+    tombstone_vector: str | msgspec.UnsetType = msgspec.UNSET  # see `Basis`
 
 
 class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
@@ -105,6 +106,7 @@ class Basis(msgspec.Struct, frozen=True):
     since: int  # it had applied all transactions up to this raft index
     ids: list[str]
     versions: CheckedVersions | None = None  # None if it has only made sure that the documents are not deleted
+    tombstone_vector: str = ""  # Without `versions`, the group's tombstones cover this change vector.
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -150,6 +152,11 @@ def has_later_transaction(change_vector: str, earlier_vector: str) -> bool:
     earlier = {(tag, id): int(number) for tag, number, id in _TRANSACTION_ENTRY.findall(earlier_vector)}
     entries = _TRANSACTION_ENTRY.findall(change_vector)
     return any(int(number) > earlier.get((tag, id), 0) for tag, number, id in entries)
+
+
+def without_transactions(change_vector: str) -> str:
+    """Return the text of a change vector without its `RAFT` and `TRXN` entries. Their commas remain."""
+    return _TRANSACTION_ENTRY.sub("", change_vector)
 
 
 def check_key(key: str) -> str:

@@ -37,6 +37,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.holds import Check
 from pynori.server.parts.loaded_versions import find_outdated
+from pynori.server.parts.tombstone_vectors import find_tombstone_vector
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
@@ -172,21 +173,27 @@ class Agreement:
                 return await propose(())
         raise _outdated_too_often()
 
-    async def check_not_deleted(self, seen: Mapping[str, str]) -> list[Basis]:
-        """Return the bases on which no other transaction has deleted one of some documents without a guard.
+    async def check_session(self, unguarded: Mapping[str, str], deletions: Mapping[str, str]) -> list[Basis]:
+        """Return the bases of a session's deletions, and of the documents that it has read without a guard.
 
-        `seen` has the change vectors under which the client has read those documents, by id.
+        Both arguments have the change vectors with which the client has read the documents, by id.
+
+        Raises: ClusterTransactionConcurrency if another transaction has written one of `unguarded` since.
         """
-        ids = list(seen)
+        ids = list({**unguarded, **deletions})
         bases = []
         shares = await gil.run(self._is_long, partial(self._divide, ids)) if ids else []
         for share in shares:
-            own = {ids[position]: seen[ids[position]] for position in share.positions}
+            own_ids = [ids[position] for position in share.positions]
+            own_unguarded = {id: unguarded[id] for id in own_ids if id in unguarded}
+            deleted_vectors = [deletions[id] for id in own_ids if id in deletions]
             if share.shard is None:
-                holder, since = None, await _refuse_deleted(self._opened, own)
+                holder = None
+                check = await _check_share(self._server.state, self._opened, own_unguarded, deleted_vectors)
             else:
-                holder, since = await self._call(share.shard, DELETED_CALL, own)
-            bases.append(self._basis(holder, Check(since), list(own)))
+                holder, sent_check = await self._call(share.shard, DELETED_CALL, own_unguarded, deleted_vectors)
+                check = msgspec.convert(sent_check, Check)
+            bases.append(self._basis(holder, check, list(own_unguarded)))
         return bases
 
     def _divide(self, ids: Sequence[str]) -> list[_Share]:
@@ -205,14 +212,23 @@ class Agreement:
         return await self._shards.reach(shard, send, writes=False)
 
     def _basis(self, instance: Instance | None, check: Check, ids: list[str]) -> Basis:
+        findings = (check.since, ids, check.versions, check.tombstone_vector)
         if instance is None:
-            node = self._server.state.node_tag
-            return Basis(self._opened.name, self._opened.group_id, node, check.since, ids, check.versions)
-        return Basis(instance.name, instance.group_id, instance.node, check.since, ids, check.versions)
+            return Basis(self._opened.name, self._opened.group_id, self._server.state.node_tag, *findings)
+        return Basis(instance.name, instance.group_id, instance.node, *findings)
 
 
 def _outdated_too_often() -> ConcurrencyError:
     return ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
+
+
+async def _check_share(
+    state: ClusterState, opened: OpenDatabase, unguarded: Mapping[str, str], deleted_vectors: Sequence[str]
+) -> Check:
+    """Do one instance's part of `Agreement.check_session`."""
+    tombstone_vector = await find_tombstone_vector(opened.database, state, deleted_vectors)
+    since = await _refuse_deleted(opened, unguarded) if unguarded else state.raft_index
+    return Check(since, tombstone_vector=tombstone_vector)
 
 
 async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
@@ -245,4 +261,4 @@ def register_calls(server: Server) -> None:
     calls = server.sharding.calls
     calls.register(HOLD_CALL, hold)
     calls.register(END_HOLD_CALL, lambda opened, id, index: opened.holds.end(id, index), Needs.OPEN)
-    calls.register(DELETED_CALL, _refuse_deleted)
+    calls.register(DELETED_CALL, partial(_check_share, server.state))

@@ -115,7 +115,8 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     is_guarded = not request.flag("disableatomicdocumentwrites")
     unguarded = proposal.unguarded if is_guarded else {}
     has_rules = request.open_database().unique.apply_to(proposal.trial)
-    if not ((unguarded or has_rules) and await is_supported(state)):
+    deletions = await gil.run(is_long_request(request), proposal.deletions) if _has_peers(request) else {}
+    if not ((unguarded or deletions or has_rules) and await is_supported(state)):
         if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
             await try_batch(request.open_database().database, proposal.trial)
         return await state.transactions.propose(*transaction, is_guarded, request_id)
@@ -123,7 +124,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     async def propose(holds: Sequence[Basis]) -> int:
         """The bases of `holds` name no versions, because this kind of transaction replaces whatever it finds."""
         bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
-        bases += await agreement.check_not_deleted(unguarded)
+        bases += await agreement.check_session(unguarded, deletions)
         return await state.transactions.propose_on(bases, *transaction, request_id, is_guarded)
 
     def make_trial(positions: Sequence[int]) -> Trial:
@@ -142,6 +143,12 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         if index := state.transactions.index_of(request_id):  # it is repeated, and its first attempt is committed
             return index
         raise
+
+
+def _has_peers(request: Request) -> bool:
+    """Return whether other instances may have the documents of the request's database."""
+    opened = request.open_database()
+    return opened.shard.instance is not None or len(request.server.state.records.topology(opened.name).instances) > 1
 
 
 async def apply_here(

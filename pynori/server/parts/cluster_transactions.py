@@ -486,14 +486,15 @@ class ClusterTransactions(Part):
             before = expected.pop(key(command.id), None)
             if command.document is not None:
                 batch.put(command.id, command.document.encode(), before, **agreed)
-            elif has_others and not before:
+                continue
+            if has_others and not before:
                 # There may be nothing to delete. But the next document of this id must inherit the command's number, or
                 # an instance that lags would apply the command to it. It has no guard, so it should not inherit `TRXN`.
+                agreed["collection"] = self._last_collection(command.id)
                 if before == "":
-                    agreed["source_change_vector"] = f"RAFT:{number}-{group}"
-                batch.delete(command.id, before, collection=self._last_collection(command.id), **agreed)
-            else:
-                batch.delete(command.id, before, **agreed)
+                    vector = f"RAFT:{number}-{group}"
+            agreed["source_change_vector"] = merge_vectors(vector, transaction.tombstone_vector or "")
+            batch.delete(command.id, before, **agreed)
         return seen
 
     def _last_collection(self, id: str) -> str:

@@ -54,6 +54,7 @@ class Check(msgspec.Struct, frozen=True, array_like=True):
 
     since: int  # It had applied all transactions up to this raft index.
     versions: CheckedVersions | None = None
+    tombstone_vector: str = ""  # see `tombstone_vectors.py`
 
 
 @dataclass(frozen=True, slots=True)
