@@ -53,7 +53,7 @@ STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored
 MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
-_ENTRY = re.compile(r":(\d+)-([^\s,|]+)")
+_ENTRY = re.compile(r":(\d{1,20})-([^\s,|]+)")
 
 
 def is_strong_ticket(ticket: str) -> bool:

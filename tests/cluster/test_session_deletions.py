@@ -5,7 +5,7 @@ import json
 from contextlib import closing
 
 import pytest
-from pynori_core.documents import add_frame
+from pynori_core.documents import EMPTY_FRAME, add_frame
 
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -181,5 +181,41 @@ def test_a_deleted_version_that_arrives_late_makes_no_conflict(tmp_path, is_at_a
         assert authors_of(b, "users/1") == []
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+def foreign_vector(numbers):
+    return ", ".join(f"X:1-{number:021d}A" for number in numbers)
+
+
+@pytest.mark.parametrize(("database_count", "document_count"), [(252, 1), (60, 192)])
+def test_a_deletion_is_applied_whose_tombstone_has_no_room_for_the_vector(tmp_path, database_count, document_count):
+    async def steps(cluster):
+        nodes = a, _ = await create_database(cluster)
+        batch = database(a).batch()
+        batch.put("users/1", b'{"by": "first"}', source_change_vector=foreign_vector(range(document_count)))
+        await database(a).submit(batch)
+        await converge(nodes)
+        batch = database(a).batch()
+        add_frame(batch, EMPTY_FRAME, foreign_vector(range(1_000, 1_000 + database_count)))
+        await database(a).apply_batch(batch)
+        assert (await save(a, DELETION, None)).status == 201
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("count", ["999999", "9" * 5_000], ids=["future", "no number"])
+def test_a_count_that_a_client_has_made_up_stays_out_of_the_tombstone(tmp_path, count):
+    async def steps(cluster):
+        a, b = await create_database(cluster)
+        await put(a, "users/1", by="first", **USERS)
+        assert (await save(a, DELETION, f"B:{count}-{database(b).id}")).status == 201
+        with closing(database(a).snapshot()) as snapshot:
+            tombstone = snapshot.newest("users/1")
+        assert tombstone.kind == "TOMBSTONE"
+        assert "B:999" not in tombstone.change_vector
 
     run(tmp_path, steps)

@@ -105,7 +105,7 @@ class Basis(msgspec.Struct, frozen=True):
     node: str
     since: int  # it had applied all transactions up to this raft index
     ids: list[str]
-    versions: CheckedVersions | None = None  # None if it has only made sure that the documents are not deleted
+    versions: CheckedVersions | None = None  # None if the transaction takes precedence
     tombstone_vector: str = ""  # Without `versions`, the group's tombstones cover this change vector.
 
 

@@ -57,6 +57,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.parts.tombstone_vectors import fits_in_tombstone
 
 # How long a shard keeps a transaction's results, which the proposing node fetches from each shard.
 SHARD_RESULTS_KEPT_S = 10
@@ -493,7 +494,10 @@ class ClusterTransactions(Part):
                 agreed["collection"] = self._last_collection(command.id)
                 if before == "":
                     vector = f"RAFT:{number}-{group}"
-            agreed["source_change_vector"] = merge_vectors(vector, transaction.tombstone_vector or "")
+            covered = transaction.tombstone_vector
+            if covered and fits_in_tombstone(self._database, command.id, (vector, covered)):
+                vector = merge_vectors(vector, covered)
+            agreed["source_change_vector"] = vector
             batch.delete(command.id, before, **agreed)
         return seen
 
