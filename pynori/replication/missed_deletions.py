@@ -69,7 +69,7 @@ async def apply_missed_deletions(
         deleted_etags, doubtful = await here.read(_sort_out, page, received)
         peer_rows = await there.rows([item_key(head) for head in doubtful])
         deleted_etags += [
-            head.etag for head, rows in zip(doubtful, peer_rows, strict=True) if not _is_superseded(head, rows)
+            head.etag for head, rows in zip(doubtful, peer_rows, strict=True) if _is_concurrent(head, rows)
         ]
         await here.repair([Repair(etag, deleter) for etag in sorted(deleted_etags)])
         count += len(deleted_etags)
@@ -82,7 +82,7 @@ def _sort_out(
     """Return the etags of the deleted rows, and the rows that may have been deleted.
 
     A deleted row is one that the peer has received and does not have any more. A row of the second kind counts as
-    deleted only if the peer has no equal or newer version of it.
+    deleted only if it is concurrent with all of the peer's versions.
     """
     deleted, doubtful = [], []
     for etags in page:
@@ -108,6 +108,10 @@ def _may_be_concurrent(head: StreamItem) -> bool:
     return head.kind == "CONFLICT" or (head.kind == "DOCUMENT" and "RAFT:" in head.change_vector)
 
 
-def _is_superseded(head: StreamItem, rows: Sequence[Row]) -> bool:
-    """Return whether one of `rows` is the same version as `head`, or a later one."""
-    return any(compare_vectors(row.vector, head.change_vector) in ("equal", "newer") for row in rows)
+def _is_concurrent(head: StreamItem, rows: Sequence[Row]) -> bool:
+    """Return whether `head` is concurrent with all of `rows`, so that its deletion replaces none of them.
+
+    The peer's row may be the same write with a smaller vector. An instance adds the entries of the version that it
+    finds to those of a cluster-wide write, and the peer may have purged that version.
+    """
+    return all(compare_vectors(row.vector, head.change_vector) == "conflict" for row in rows)

@@ -5,8 +5,9 @@ import json
 from contextlib import closing
 
 import pytest
-from pynori_core.documents import EMPTY_FRAME, add_frame
+from pynori_core.documents import EMPTY_FRAME, add_frame, compare_vectors
 
+from pynori.replication.missed_deletions import apply_missed_deletions
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
     USERS,
@@ -217,5 +218,42 @@ def test_a_count_that_a_client_has_made_up_stays_out_of_the_tombstone(tmp_path, 
             tombstone = snapshot.newest("users/1")
         assert tombstone.kind == "TOMBSTONE"
         assert "B:999" not in tombstone.change_vector
+
+    run(tmp_path, steps)
+
+
+async def create_again_after_a_purge_at(node, nodes, version):
+    """Leave the other instances with a tombstone whose entries their new document takes over."""
+    assert (await save(node, DELETION, version)).status == 201
+    await purge_at(node, nodes)
+    assert (await save(node, UPDATE, None)).status == 201
+    await converge(nodes)
+
+
+def test_a_document_that_only_sessions_write_keeps_one_vector_on_all_instances(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        await put(a, "users/3")
+        assert (await save(a, UPDATE, None)).status == 201
+        await create_again_after_a_purge_at(a, nodes, database(a).head("users/1").change_vector)
+        assert database(a).head("users/1").change_vector == database(b).head("users/1").change_vector
+
+    run(tmp_path, steps)
+
+
+def test_a_document_with_a_greater_vector_here_is_not_taken_for_a_missed_deletion(tmp_path):
+    """An old copy has such a document when it has applied the transactions again."""
+
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        await create_again_after_a_purge_at(a, nodes, await put(a, "users/1", by="first", **USERS))
+        vectors = [database(node).head("users/1").change_vector for node in nodes]
+        assert compare_vectors(*vectors) == "older"
+        there, here = (node.server.databases.find("db").replication for node in nodes)
+        group = b.server.databases.find("db").group_id
+        standing = await there.side().standing()
+        assert await apply_missed_deletions(here.side(), there.side(), standing, "A", here.lineage.ids, group) == 0
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
 
     run(tmp_path, steps)
