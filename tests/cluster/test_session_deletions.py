@@ -257,3 +257,22 @@ def test_a_document_with_a_greater_vector_here_is_not_taken_for_a_missed_deletio
         assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("has_guard", [False, True])
+def test_a_document_replaces_the_tombstone_of_an_instance_that_had_found_nothing(tmp_path, has_guard):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        assert (await save(a, UPDATE if has_guard else DELETION, None)).status == 201
+        await database(a).delete("users/1")  # An ordinary deletion leaves the guard.
+        await converge(nodes)
+        pause_all(nodes)
+        await put(a, "users/1", by="first", **USERS)
+        await put(b, "users/2")
+        assert (await save(b, DELETION, None)).status == 201
+        await apply_transactions(nodes)
+        await put(a, "users/1", by="again", **USERS)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["again"]] * 2
+
+    run(tmp_path, steps)

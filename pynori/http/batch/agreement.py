@@ -174,7 +174,7 @@ class Agreement:
         raise _outdated_too_often()
 
     async def check_session(self, unguarded: Mapping[str, str], deletions: Mapping[str, str]) -> list[Basis]:
-        """Return the bases of a session's deletions, and of the documents that it has read without a guard.
+        """Return the bases of the documents without a guard that a session has read, and of those that it deletes.
 
         Both arguments have the change vectors with which the client has read the documents, by id.
 

@@ -115,7 +115,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     is_guarded = not request.flag("disableatomicdocumentwrites")
     unguarded = proposal.unguarded if is_guarded else {}
     has_rules = request.open_database().unique.apply_to(proposal.trial)
-    deletions = await gil.run(is_long_request(request), proposal.deletions) if _has_peers(request) else {}
+    deletions = await _deletions_to_cover(request, proposal)
     if not ((unguarded or deletions or has_rules) and await is_supported(state)):
         if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
             await try_batch(request.open_database().database, proposal.trial)
@@ -145,10 +145,12 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         raise
 
 
-def _has_peers(request: Request) -> bool:
-    """Return whether other instances may have the documents of the request's database."""
+async def _deletions_to_cover(request: Request, proposal: Proposal) -> dict[str, str]:
+    """Return the loaded change vectors by id of the deletions that need a vector (`parts/tombstone_vectors.py`)."""
     opened = request.open_database()
-    return opened.shard.instance is not None or len(request.server.state.records.topology(opened.name).instances) > 1
+    if opened.shard.instance is None and len(request.server.state.records.topology(opened.name).instances) == 1:
+        return {}
+    return await gil.run(is_long_request(request), partial(proposal.unguarded_deletions, opened.transactions.has_guard))
 
 
 async def apply_here(

@@ -495,8 +495,7 @@ class ClusterTransactions(Part):
                 if before == "":
                     vector = f"RAFT:{number}-{group}"
             covered = transaction.tombstone_vector
-            has_precedence = counted(vectors.get(command.id, ""), group) > 0  # over the successors of what it finds
-            if covered and not has_precedence and fits_in_tombstone(self._database, command.id, (vector, covered)):
+            if covered and fits_in_tombstone(self._database, command.id, (vector, covered)):
                 vector = merge_vectors(vector, covered)
             agreed["source_change_vector"] = vector
             batch.delete(command.id, before, **agreed)

@@ -3,8 +3,10 @@
 **Invariant:** on every instance, the tombstone of such a deletion covers the database vector of the checking instance.
 An instance that lags then ignores the versions that this vector counts. It would otherwise take them for concurrent
 writes, and keep a conflict. One vector serves all documents of a transaction. It counts only writes from before the
-transaction, which takes precedence over them wherever it finds them. A document with a `RAFT` entry of the group is
-deleted without the vector, because rule R11 of replication lets that deletion win already.
+transaction, which takes precedence over them wherever it finds them.
+
+The proposer asks for a vector only if a deleted document has no guard, since rule R11 of replication lets the other
+deletions win already. No instance decides that by what it has stored, or the tombstones would differ.
 
 If the session has loaded a version that the vector lacks, the vectors of other instances are merged into it. The
 client's own change vector never is, because nothing proves it.
