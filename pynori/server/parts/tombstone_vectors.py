@@ -5,8 +5,9 @@ An instance that lags then ignores the versions that this vector counts. It woul
 writes, and keep a conflict. One vector serves all documents of a transaction. It counts only writes from before the
 transaction, which takes precedence over them wherever it finds them.
 
-The proposer asks for a vector only if a deleted document has no guard, since rule R11 of replication lets the other
-deletions win already. No instance decides that by what it has stored, or the tombstones would differ.
+The proposer asks for a vector only if a deleted document has no guard. The deletion of one with a guard wins by rule
+R11 of replication, on each instance that has some version of it. If the instances made that choice by what they have
+stored, their tombstones would differ.
 
 If the session has loaded a version that the vector lacks, the vectors of other instances are merged into it. The
 client's own change vector never is, because nothing proves it.
