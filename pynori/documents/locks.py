@@ -1,6 +1,6 @@
 """Locks on the documents of one instance, which keep them from changing until some transaction has been written.
 
-Most writes take no lock. `Holder` lists the three kinds of transactions that do. Any other write of a client waits
+Most writes take no lock. `Holder` lists the kinds of transactions that do. Any other write of a client waits
 while one of its documents is locked. A read waits only if it asks for the state at a timestamp that the locking
 transaction may turn out to precede.
 """
@@ -29,6 +29,7 @@ class Holder(Enum):
 
     SHARDED_BATCH = auto()  # a batch over several shards, from its trial until it is decided and written
     CLUSTER_TRANSACTION = auto()  # a checked cluster-wide transaction, from its check until it is applied
+    SESSION = auto()  # the transaction of a cluster-wide session, likewise. Several of them can lock one document.
     PATCH = auto()  # a patch that has lost a race, while it is prepared again
 
 
@@ -91,7 +92,7 @@ class Lock:
 
     def overdue_error(self) -> PynoriError:
         """Return the error for a write that has given up waiting for this lock."""
-        if self.holder is Holder.CLUSTER_TRANSACTION:
+        if self.holder in (Holder.CLUSTER_TRANSACTION, Holder.SESSION):
             return DocumentLocked(
                 "a document is locked by a cluster-wide transaction, which waits for a majority of the cluster. "
                 "Nothing was written."
@@ -105,19 +106,20 @@ class Lock:
 class Locks:
     """The locks that are held. Belongs to one event loop."""
 
-    __slots__ = ("_by_key", "_next_timestamp", "_waiting", "_with_prefixes", "of_batches")
+    __slots__ = ("_by_key", "_next_timestamp", "_shared", "_waiting", "_with_prefixes", "of_batches")
 
     def __init__(self, next_timestamp: Callable[[], int]) -> None:
         """next_timestamp: returns the ticks that a write to this instance would get now."""
         self._next_timestamp = next_timestamp
-        self.of_batches: dict[Lock, None] = {}  # all but those of patches, even if they have no keys
+        self.of_batches: dict[Lock, None] = {}  # all but those of patches and sessions, even if they have no keys
         self._by_key: dict[bytes, Lock] = {}
+        self._shared: dict[bytes, list[Lock]] = {}  # those of sessions, by key
         self._with_prefixes: list[Lock] = []
         # Waiters in order of arrival. Each event is set when its wait ends.
         self._waiting: dict[Lock, asyncio.Event] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._by_key or self._with_prefixes)
+        return bool(self._by_key or self._with_prefixes or self._shared)
 
     def blocker_of(self, wanted: Lock, is_accepted: bool = False) -> Lock | None:
         """Return a held lock that has a document in common with `wanted`.
@@ -137,6 +139,9 @@ class Locks:
         if prefixes:
             yield from (held for key, held in self._by_key.items() if key.startswith(prefixes))
         yield from filter(wanted.overlaps, self._with_prefixes)
+        if self._shared and wanted.holder is not Holder.SESSION:
+            keys = filter(wanted.has, self._shared) if prefixes else sorted(self._shared.keys() & wanted.keys)
+            yield from (self._shared[key][0] for key in keys)
 
     async def wait_until_free(self, wanted: Lock, deadline: float = math.inf, is_accepted: bool = False) -> None:
         """Return when no held lock is in the way. Raises ShardUnavailable or DocumentLocked.
@@ -205,6 +210,10 @@ class Locks:
     def take(self, lock: Lock) -> None:
         """Hold a lock. Where another one has the same keys, this one takes them over."""
         lock.taken_at = asyncio.get_running_loop().time()
+        if lock.holder is Holder.SESSION:
+            for key in lock.keys:
+                self._shared.setdefault(key, []).append(lock)
+            return
         lock.timestamp_min = self._next_timestamp()
         self._by_key.update(dict.fromkeys(lock.keys, lock))
         if lock.holder is not Holder.PATCH:
@@ -213,6 +222,20 @@ class Locks:
             self._with_prefixes.append(lock)
 
     def release(self, lock: Lock) -> None:
+        if lock.holder is Holder.SESSION:
+            self._release_shared(lock)
+        else:
+            self._release_exclusive(lock)
+        lock.released.set()
+
+    def _release_shared(self, lock: Lock) -> None:
+        for key in lock.keys:
+            sharers = self._shared[key]
+            sharers.remove(lock)
+            if not sharers:
+                del self._shared[key]
+
+    def _release_exclusive(self, lock: Lock) -> None:
         self.of_batches.pop(lock, None)
         if len(self._by_key) == len(lock.keys) == countOf(self._by_key.values(), lock):  # No other lock has a key.
             self._by_key.clear()
@@ -222,4 +245,3 @@ class Locks:
                     del self._by_key[key]
         if lock in self._with_prefixes:
             self._with_prefixes.remove(lock)
-        lock.released.set()

@@ -171,7 +171,7 @@ def test_a_counter_on_another_node_is_not_in_conflict_with_a_cluster_wide_write(
     run(tmp_path, steps)
 
 
-def test_checked_writes_follow_one_with_precedence_that_has_met_a_counter(tmp_path):
+def test_checked_writes_follow_an_overwriting_one_that_has_met_a_counter(tmp_path):
     def count_visit(node):
         with open_at(node) as db:
             db.collection("Users").counters("users/1").increment("visits")
@@ -233,7 +233,7 @@ def test_the_rules_resolve_a_conflict_that_every_instance_makes_by_itself(tmp_pa
     run(tmp_path, steps)
 
 
-async def delete_with_precedence(node, id):
+async def delete_overwriting(node, id):
     await node.state.transactions.propose("db", [], [{"id": id, "document": None, "guard": None}], guarded=True)
 
 
@@ -246,7 +246,7 @@ async def delete_ordinarily(node, id):
 
 
 @pytest.mark.parametrize("is_cluster_wide", [False, True])
-@pytest.mark.parametrize("delete", [delete_with_precedence, delete_checked, delete_ordinarily])
+@pytest.mark.parametrize("delete", [delete_overwriting, delete_checked, delete_ordinarily])
 def test_a_document_is_created_again_after_one_instance_has_purged_its_tombstone(tmp_path, delete, is_cluster_wide):
     async def create(node, author):
         if is_cluster_wide:
@@ -285,7 +285,7 @@ def test_no_tombstone_is_purged_before_the_other_members_were_heard(tmp_path, mo
         await put(a, "users/1", by="first", **USERS)
         await converge(nodes)
         pause(b)
-        await delete_with_precedence(a, "users/1")
+        await delete_overwriting(a, "users/1")
         await apply_transactions(nodes)
         await put(a, "users/2")
         await until(lambda: is_accepted(a))
@@ -333,7 +333,7 @@ def test_a_second_deletion_keeps_the_revisions_of_the_first(tmp_path, is_purged)
         await converge(nodes)
         if is_purged:
             assert await database(a).tombstones.purge()
-        await delete_with_precedence(a, "users/1")
+        await delete_overwriting(a, "users/1")
         await converge(nodes)
         assert [count_revisions(node) for node in nodes] == [5, 5]
 
@@ -353,7 +353,7 @@ def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_pat
         resharded.put("users/1", json.dumps(USERS).encode(), source_change_vector=f"RAFT:50-{'R' * 21}A")
         await database(a).submit(resharded)
         await converge(nodes)
-        await delete_with_precedence(a, "users/1")
+        await delete_overwriting(a, "users/1")
         await apply_transactions(nodes)
         await put(a, "users/2")
         await converge(nodes)
@@ -684,7 +684,7 @@ def test_a_deletion_that_is_applied_late_spares_later_writes_in_conflict(tmp_pat
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         async with b.server.databases.find("db").transactions.standing_still():
-            await delete_with_precedence(a, "users/1")
+            await delete_overwriting(a, "users/1")
             await apply_transactions([a])
             await until(lambda: is_accepted(a))
             pause_all(nodes)
@@ -723,14 +723,14 @@ def test_a_checked_deletion_replaces_a_session_s_document_whose_vectors_differ(t
     run(tmp_path, steps)
 
 
-def test_a_deletion_with_precedence_wins_over_a_write_on_an_instance_that_lags(tmp_path):
+def test_an_overwriting_deletion_wins_over_a_write_on_an_instance_that_lags(tmp_path):
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         await put(a, "users/1", by="first", **USERS)
         await converge(nodes)
         async with b.server.databases.find("db").transactions.standing_still():
             pause(a)
-            await delete_with_precedence(a, "users/1")
+            await delete_overwriting(a, "users/1")
             await apply_transactions([a])
             await put(b, "users/1", by="ordinary", **USERS)
             await until(lambda: is_accepted(b))

@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 from pynori_core.documents import EMPTY_FRAME, add_frame, compare_vectors
 
+from pynori import errors
 from pynori.replication.missed_deletions import apply_missed_deletions
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -14,9 +15,11 @@ from tests.cluster.test_checked_versions import (
     apply_transactions,
     authors_of,
     converge,
-    delete_with_precedence,
+    delete_overwriting,
     pause,
     pause_all,
+    session_write,
+    write_at,
 )
 from tests.http.conftest import Api
 from tests.replication.test_links import database, is_accepted, is_linked, put
@@ -67,7 +70,7 @@ def test_a_node_refuses_that_got_the_tombstone_before_the_transaction(tmp_path, 
         pause(a)
         version = await put(a, "users/1", by="first", **USERS)
         async with a.server.databases.find("db").transactions.standing_still():
-            await delete_with_precedence(b, "users/1")
+            await delete_overwriting(b, "users/1")
             await apply_transactions([b])
             await until(lambda: is_accepted(b))
             await until(lambda: authors_of(a, "users/1") == ([] if resolves else ["deletion", "first"]))
@@ -85,7 +88,7 @@ def test_a_node_refuses_that_got_the_document_after_the_transaction(tmp_path):
         pause_all(nodes)
         version = await put(a, "users/1", by="first", **USERS)
         async with a.server.databases.find("db").transactions.standing_still():
-            await delete_with_precedence(b, "users/1")
+            await delete_overwriting(b, "users/1")
             await apply_transactions([b])
             pause(a, False)
             await until(lambda: database(b).conflict_count)
@@ -97,7 +100,7 @@ def test_a_node_refuses_that_got_the_document_after_the_transaction(tmp_path):
 def test_a_deletion_from_before_the_load_is_no_obstacle(tmp_path):
     async def steps(cluster):
         nodes = a, b = await create_database(cluster)
-        await delete_with_precedence(a, "users/1")
+        await delete_overwriting(a, "users/1")
         await converge(nodes)
         pause_all(nodes)
         version = await put(a, "users/1", by="later", **USERS)
@@ -123,7 +126,7 @@ def test_a_node_refuses_that_has_purged_the_tombstone(tmp_path, was_deleted_befo
     async def steps(cluster):
         nodes = a, _ = await create_database(cluster)
         if was_deleted_before:
-            await delete_with_precedence(a, "users/1")
+            await delete_overwriting(a, "users/1")
             await converge(nodes)
         version = await put(a, "users/1", by="first", **USERS)
         await converge(nodes)
@@ -137,7 +140,7 @@ def test_a_node_refuses_that_has_purged_the_tombstone(tmp_path, was_deleted_befo
 def test_a_deletion_that_the_author_of_the_document_has_purged_is_no_obstacle(tmp_path):
     async def steps(cluster):
         nodes = a, b = await create_database(cluster)
-        await delete_with_precedence(a, "users/1")
+        await delete_overwriting(a, "users/1")
         await purge_at(a, nodes)
         pause_all(nodes)
         version = await put(a, "users/1", by="later", **USERS)
@@ -191,7 +194,7 @@ def foreign_vector(numbers):
 
 
 @pytest.mark.parametrize(("database_count", "document_count"), [(252, 1), (60, 192)])
-def test_a_deletion_is_applied_whose_tombstone_has_no_room_for_the_vector(tmp_path, database_count, document_count):
+def test_a_deletion_is_applied_in_a_database_with_a_long_vector(tmp_path, database_count, document_count):
     async def steps(cluster):
         nodes = a, _ = await create_database(cluster)
         batch = database(a).batch()
@@ -204,6 +207,21 @@ def test_a_deletion_is_applied_whose_tombstone_has_no_room_for_the_vector(tmp_pa
         assert (await save(a, DELETION, None)).status == 201
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_a_write_whose_checked_vector_would_not_fit_blocks_no_later_one(tmp_path):
+    async def steps(cluster):
+        nodes = a, _ = await create_database(cluster)
+        batch = database(a).batch()
+        add_frame(batch, EMPTY_FRAME, foreign_vector(range(253)))
+        await database(a).apply_batch(batch)
+        with pytest.raises(errors.BadRequest, match="at most 252 instances"):
+            await write_at(a, lambda db: db.collection("Users").put({"by": "checked"}, id="users/1"))
+        assert (await save(a, UPDATE, None)).status == 201
+        await apply_transactions(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
 
     run(tmp_path, steps)
 
@@ -222,31 +240,32 @@ def test_a_count_that_a_client_has_made_up_stays_out_of_the_tombstone(tmp_path, 
     run(tmp_path, steps)
 
 
-async def create_again_after_a_purge_at(node, nodes, version):
-    """Leave the other instances with a tombstone whose entries their new document takes over."""
-    assert (await save(node, DELETION, version)).status == 201
-    await purge_at(node, nodes)
-    assert (await save(node, UPDATE, None)).status == 201
-    await converge(nodes)
-
-
-def test_a_document_that_only_sessions_write_keeps_one_vector_on_all_instances(tmp_path):
+@pytest.mark.parametrize("has_guard", [False, True])
+def test_a_document_that_is_created_again_after_one_purge_has_one_vector_on_all_instances(tmp_path, has_guard):
     async def steps(cluster):
         nodes = a, b = await create_database(cluster)
-        await put(a, "users/3")
+        await put(a, "users/3" if has_guard else "users/1")
+        if has_guard:
+            assert (await save(a, UPDATE, None)).status == 201
+        assert (await save(a, DELETION, database(a).head("users/1").change_vector)).status == 201
+        await purge_at(a, nodes)
         assert (await save(a, UPDATE, None)).status == 201
-        await create_again_after_a_purge_at(a, nodes, database(a).head("users/1").change_vector)
+        await converge(nodes)
         assert database(a).head("users/1").change_vector == database(b).head("users/1").change_vector
 
     run(tmp_path, steps)
 
 
 def test_a_document_with_a_greater_vector_here_is_not_taken_for_a_missed_deletion(tmp_path):
-    """An old copy has such a document when it has applied the transactions again."""
+    """An old copy has such a document when it has applied overwriting transactions again."""
 
     async def steps(cluster):
         nodes = a, b = await create_database(cluster)
-        await create_again_after_a_purge_at(a, nodes, await put(a, "users/1", by="first", **USERS))
+        await put(a, "users/1", by="first", **USERS)
+        await delete_overwriting(a, "users/1")
+        await purge_at(a, nodes)
+        await a.state.transactions.propose("db", [], [session_write("session")], guarded=True)
+        await converge(nodes)
         vectors = [database(node).head("users/1").change_vector for node in nodes]
         assert compare_vectors(*vectors) == "older"
         there, here = (node.server.databases.find("db").replication for node in nodes)

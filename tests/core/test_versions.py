@@ -23,6 +23,7 @@ from pynori_core.documents import (
 from pynori_core.tools import Compaction, Salvage, check, dump_document
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.kinds import Flag
 from tests.core.instance import Instance, meet
 
 
@@ -236,6 +237,43 @@ def test_a_cluster_wide_transaction_wins(instances: list[Instance]) -> None:
     a.pull(b)
     a.cluster_put("x", 7, n="cluster")  # the same transaction, late on this instance
     assert a.get("x")["n"] == "after" and a.get("x")["@metadata"]["@change-vector"] == newer
+
+
+def write_at_time(instance: Instance, author: str | None, ticks: int, vector: str | None = None) -> None:
+    """Put or delete `x`. With a vector, that is the checked write of a cluster-wide session."""
+    batch = Batch()
+    batch.ticks = ticks
+    agreed = {}
+    if vector:
+        batch.flags = Flag.FROM_CLUSTER
+        batch.is_checked = True
+        agreed = {"source_change_vector": vector, "exact": True, "ticks": ticks}
+    if author:
+        batch.put("x", json.dumps({"by": author}).encode(), **agreed)
+    else:
+        batch.delete("x", collection="@empty", **agreed)
+    instance.writer.execute(batch)
+
+
+@pytest.mark.parametrize("author", ["session", None])
+@pytest.mark.parametrize("is_later", [False, True])
+@pytest.mark.parametrize("is_applied_first", [False, True])
+def test_precedence_holds_only_over_earlier_writes(instances, author, is_later, is_applied_first) -> None:
+    """The result is the same whether an instance applies the session's write, or gets it by replication."""
+    a, b, _ = instances
+    ticks = 639_000_000_000_000_000
+    vector = f"RAFT:1-{'R' * 21}A"
+    write_at_time(a, author, ticks, vector)
+    write_at_time(b, "ordinary", ticks + (1 if is_later else -1))
+    if is_applied_first:
+        write_at_time(b, author, ticks, vector)
+    else:
+        b.pull(a)
+    assert len(b.versions("x")) == (2 if is_later else 0)
+    meet(*instances)
+    for instance in instances:
+        assert len(instance.versions("x")) == (2 if is_later else 0)
+        assert is_later or (instance.get("x") or {}).get("by") == author
 
 
 def test_hilo_documents_keep_the_higher_number(instances: list[Instance]) -> None:

@@ -48,6 +48,7 @@ def verify_documents(on: bool) -> None: ...
 class Batch:
     count: int
     flags: int
+    is_checked: bool
     ticks: int
     @property
     def grows(self) -> bool: ...

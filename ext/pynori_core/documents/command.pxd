@@ -46,6 +46,11 @@ cdef enum Expected:
     EXPECT_VECTOR = 2                  # must be equal to the entries
     EXPECT_NEVER = 3                   # what was given is no change vector, so nothing can be equal to it
 
+cdef enum Exactness:                   # writer/writes.pyx explains the kinds
+    EXACT_NOT = 0                      # an ordinary command
+    EXACT_CHECKED = 1
+    EXACT_OVERWRITING = 2
+
 cdef packed struct CommandHeader:      # 40 bytes
     uint32_t size                      # of the whole record
     uint8_t kind                       # CommandKind
@@ -61,7 +66,7 @@ cdef packed struct CommandHeader:      # 40 bytes
     uint16_t collection_size           # 0: none is stated
     uint16_t source_count              # entries of the vector with which the document came from elsewhere
     uint16_t collection_key_size       # lower-cased name, behind the name
-    # Of a cluster-wide transaction: no entry of this database is added to the source.
+    # An `Exactness`. The command of a cluster-wide transaction adds no entry of this database to the source.
     uint8_t exact
     uint8_t timed                      # an AgreedOrder precedes the body
     uint16_t flags                     # ItemFlags that its row gets
@@ -138,7 +143,7 @@ cdef struct CommandParts:              # what a record is made of; texts are val
     size_t expected_size
     const char* source                 # NULL: it comes from nowhere else
     size_t source_size
-    bint exact                         # `source` is the new vector; `order` is an AgreedOrder
+    Exactness exact                    # if exact, `source` is the new vector, and `order` is an AgreedOrder
     bint from_index
     uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM; if exact, ITEM_FROM_CLUSTER
     const uint8_t* collection          # of a put; as command_collection says
@@ -190,6 +195,7 @@ cdef class Batch:
     cdef readonly Py_ssize_t count
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
     cdef public uint16_t flags         # of the commands from now on, as in CommandParts
+    cdef public bint is_checked        # exact commands from now on are checked, also with ITEM_FROM_CLUSTER
     cdef public uint64_t ticks         # the time of the puts and deletes from now on; 0: that of their commit
     cdef Separator id_separator        # of the puts from now on
     cdef size_t body_bytes

@@ -314,8 +314,8 @@ cdef class Batch:
         source_change_vector: the document's vector at its origin, which is merged into the vector that it gets here.
         exact: the cluster has agreed on that vector, and this database adds no entry of its own. The write replaces the
         versions that the vector covers, in whichever collection, and meets any other as a replicated version would.
-        With ITEM_FROM_CLUSTER in `flags`, it replaces them all. If something here has already seen the vector, nothing
-        is written. ticks: the time of the agreement, or 0 for the present time.
+        With ITEM_FROM_CLUSTER in `flags` and without `is_checked`, it replaces them all. If something here has already
+        seen the vector, nothing is written. ticks: the time of the agreement, or 0 for the present time.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
         cdef Py_buffer text            # a memoryview would cost a tenth of a small put
@@ -596,7 +596,7 @@ cdef class Batch:
             parts.source = <const char*>utf8_of(source, &size)
             parts.source_size = <size_t>size
         if agreed != NULL:
-            parts.exact = True
+            parts.exact = EXACT_CHECKED if self.is_checked or not self.flags & ITEM_FROM_CLUSTER else EXACT_OVERWRITING
             parts.order = <const uint8_t*>agreed
             parts.order_size = sizeof(AgreedOrder)
         elif self.ticks and kind in (COMMAND_PUT, COMMAND_DELETE):

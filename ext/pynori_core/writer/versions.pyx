@@ -22,7 +22,7 @@ from pynori_core.base cimport (
     output_clear,
 )
 from pynori_core.documents cimport (
-    COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, ID_KEY_SIZE_MAX, INDEX_ID,
+    COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, EXACT_CHECKED, ID_KEY_SIZE_MAX, INDEX_ID,
     ITEM_CONFLICTED, ITEM_FLAGS_LISTS, ITEM_FLAGS_VERSION, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS,
     ITEM_INTERIM, ITEM_RESOLVED, ITEM_REVISION, TICKS_MAX, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
     VECTOR_NEWER, VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, ContentHeader,
@@ -250,24 +250,35 @@ cdef int order_in_common_group(const VectorEntry* left, int left_count, const Ve
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """Prefer the version that has seen more cluster-wide writes, then one written on top of one. Else NULL.
 
-    A deletion wins over a document only if their numbers of one group prove it to be later. A purge forgets the cluster
-    entries of a tombstone, so any other document may have been created after the deletion.
+    Precedence does not reach into the future. An instance that lags accepts writes after the cluster-wide one has been
+    acknowledged, so an ordinary write with a later timestamp never loses to it.
+
+    A purge forgets the cluster entries of a tombstone, so a document without them may have been created after it. A
+    deletion therefore wins over a document only by a higher number of one group, or by precedence and a later time.
     """
     cdef Version* left = settled.winner
-    cdef Version* winner = NULL
+    cdef bint left_wins
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
     cdef int order = order_in_common_group(settled.content.vector, settled.content.count, right.content_vector,
                                            right.content_count)
     if order:
-        return left if order > 0 else right
-    if left_seen != right_seen:
-        winner = left if left_seen > right_seen else right
+        left_wins = order > 0
+    elif left_seen != right_seen:
+        left_wins = left_seen > right_seen
     elif left.content.flags != right.content.flags:
-        winner = right if left.content.flags else left
-    if winner != NULL and winner.body_size == 0 and (left.body_size or right.body_size):
+        left_wins = not left.content.flags
+    else:
         return NULL
-    return winner
+    cdef Version* winner = left if left_wins else right
+    cdef Version* loser = right if left_wins else left
+    cdef ContentHeader winning = settled.content.header if left_wins else right.content
+    cdef ContentHeader losing = right.content if left_wins else settled.content.header
+    if not losing.flags and losing.last_modified > winning.last_modified:
+        return NULL
+    if order or winner.body_size or not loser.body_size:
+        return winner
+    return winner if winning.flags and losing.last_modified < winning.last_modified else NULL
 
 
 cdef bint follows_tombstone(Writer* writer, const Version* arriving, const Version* here) noexcept nogil:
@@ -661,6 +672,8 @@ cdef int version_of_exact(Writer* writer, const Command* command, Subject* subje
     arriving.vector = command.source
     arriving.vector_count = command.header.source_count
     arriving.last_modified = subject.last_modified
+    if command.header.exact == EXACT_CHECKED:
+        arriving.flags = command.header.flags & ITEM_FROM_CLUSTER
     arriving.id = command.id
     arriving.id_size = command.header.id_size
     arriving.body = subject.body

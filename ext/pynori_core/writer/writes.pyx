@@ -8,8 +8,8 @@ An *exact* command comes from a cluster-wide transaction. Every instance execute
 its result may already have arrived by replication (`overtaken`). It is one of two kinds:
 
 - A *checked* one has a vector that covers the version against which it was checked. Any other version that it finds is
-  concurrent, and the two meet as replicated versions do (`apply_checked`).
-- One with ITEM_FROM_CLUSTER takes precedence, as in RavenDB: it replaces whatever it finds, unless it is overtaken.
+  concurrent, and the two meet as replicated versions do (`apply_checked`). ITEM_FROM_CLUSTER gives it precedence there.
+- An *overwriting* one replaces whatever it finds, unless it is overtaken. It always has ITEM_FROM_CLUSTER.
 
 `depart` records a *departure*, which tells the readers of a collection that an id has left it.
 """
@@ -23,10 +23,10 @@ from pynori_core.base cimport (
     likely, max64, output_append, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE,
-    INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER, Command, Item,
-    PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add, departure_find, departures_purge,
-    identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
+    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXACT_CHECKED, EXPECT_ANY,
+    EXPECT_NEVER, EXPECT_NONE, INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
+    VECTOR_NEWER, Command, Item, PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add, departure_find,
+    departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -134,7 +134,7 @@ cdef inline Origin origin_of(const Command* command) noexcept nogil:
 
 
 cdef inline bint is_checked(const Command* command) noexcept nogil:
-    return command.header.exact and not command.header.flags & ITEM_FROM_CLUSTER
+    return command.header.exact == EXACT_CHECKED
 
 
 cdef bint has_seen_all(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
@@ -224,8 +224,12 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
     cdef int vector_count
     cdef int code = subject_start(writer, command, &subject)
     if code == OK and unlikely(is_checked(command)):
-        # Where the document has not arrived yet, the tombstone keeps it out.
-        if not (subject.exists or subject.conflicted) or not has_seen_all(writer, command, &subject):
+        if subject.exists or subject.conflicted:
+            if not has_seen_all(writer, command, &subject):
+                return apply_checked(writer, command, &subject, results, failure)
+        elif not command.header.flags & ITEM_FROM_CLUSTER:
+            # The document has not arrived yet, and the tombstone keeps it out. A deletion with precedence need not have
+            # had a document, so below it reports what it finds.
             return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
         code = check_expected(writer, command, &subject, failure)

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
-from pynori_core.documents import key_of
+from pynori_core.documents import key_of, merge_vectors
 
 from pynori.cluster.commands import compare_exchange, levels
 from pynori.cluster.commands.levels import Feature
@@ -28,16 +28,21 @@ from pynori.cluster.model.compare_exchange import (
     DocumentCommand,
     StoredValue,
     Transaction,
+    fit_in_row,
     read_transaction,
     transaction_index,
     transaction_place,
     value_place,
 )
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import Shard, ShardMap, State, is_shard
 from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.errors import ClusterTransactionConcurrency, ConsistencyChanged, RaftConcurrency, ShardMoved
 from pynori.letters import to_lower
+
+# In `cluster_transactions`: the raft index of the last checked transaction without precedence, in any group.
+LAST_CHECKED_KEY = "last checked"
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
@@ -71,10 +76,18 @@ def _check_basis(view: View, basis: Basis) -> None:
     reported: dict[str, int] = view.get("transactions_applied", basis.group) or {}
     if reported.get(basis.node, 0) > basis.since:
         raise RaftConcurrency(f"node {basis.node} has gone on since it checked the documents")
-    later = view.values_from(TRANSACTIONS, f"{basis.group}/", transaction_place(record, basis.since + 1))
-    written = {key_of(command.id) for data in later for command in read_transaction(data).commands}
+    if not basis.ids:
+        return
+    later = _transactions_after(view, record, basis.since)
+    written = {key_of(command.id) for transaction in later for command in transaction.commands}
     if written and not written.isdisjoint(map(key_of, basis.ids)):
         raise RaftConcurrency("another cluster-wide transaction has written one of the documents")
+
+
+def _transactions_after(view: View, record: Record, index: int) -> Iterator[Transaction]:
+    """Yield the transactions of a group after a raft index, in no set order."""
+    stored = view.values_from(TRANSACTIONS, f"{group_id(record)}/", transaction_place(record, index + 1))
+    return map(read_transaction, stored)
 
 
 def void(view: View, fields: Fields, index: int) -> int:
@@ -156,32 +169,49 @@ def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
     count: int = view.get("cluster_transactions", group) or 0
     view.put("cluster_transactions", group, count + len(documents))
     commands = [DocumentCommand(each["id"], each["document"]) for each in documents]
-    transaction = Transaction(
-        index,
-        count + 1,
-        fields["guarded"],
-        commands,
-        fields["ticks"],
-        _checked(fields, group),
-        _tombstone_vector(fields, group),
-    )
+    transaction = Transaction(index, count + 1, fields["guarded"], commands, fields["ticks"])
+    for basis in fields.get("bases", ()):
+        if basis["group"] != group or basis.get("versions") is None:
+            continue
+        versions = msgspec.convert(basis["versions"], CheckedVersions)
+        if basis.get("has_precedence"):
+            versions = _with_later_writes(view, record, fields, versions, basis["since"])
+            transaction = msgspec.structs.replace(transaction, checked=versions, has_precedence=True)
+        else:
+            view.put("cluster_transactions", LAST_CHECKED_KEY, index)
+            transaction = msgspec.structs.replace(transaction, checked=versions)
     view.put(TRANSACTIONS, transaction_place(record, index), msgspec.json.encode(transaction))
 
 
-def _checked(fields: Fields, group: str) -> CheckedVersions | msgspec.UnsetType:
-    """Return the versions that an instance of a group has checked for a transaction, if one has."""
-    for basis in fields.get("bases", ()):
-        if basis["group"] == group and basis.get("versions") is not None:
-            return msgspec.convert(basis["versions"], CheckedVersions)
-    return msgspec.UNSET
+def _with_later_writes(
+    view: View, record: Record, fields: Fields, versions: CheckedVersions, since: int
+) -> CheckedVersions:
+    """Extend the checked versions of a session to what transactions have written after the raft index `since`.
+
+    A guard does not always exclude those, and a refusal could starve a session that writes without reading. Writes with
+    precedence are ordered by their numbers. But one without it looks like an ordinary write, and could be in conflict.
+    """
+    if (view.get("cluster_transactions", LAST_CHECKED_KEY) or 0) <= since:
+        return versions
+    ids_by_key: dict[bytes, list[str]] = {}
+    for document in fields["documents"]:
+        ids_by_key.setdefault(key_of(document["id"]), []).append(document["id"])
+    newer_entries = dict(versions.newer_entries)
+    for later in _transactions_after(view, record, since):
+        for command in later.commands:
+            for id in ids_by_key.get(key_of(command.id), ()):
+                entries = merge_vectors(newer_entries.get(id, ""), _written_vector(record, later, command.id))
+                if fit_in_row(versions.common_vector, entries):
+                    newer_entries[id] = entries
+    return msgspec.structs.replace(versions, newer_entries=newer_entries)
 
 
-def _tombstone_vector(fields: Fields, group: str) -> str | msgspec.UnsetType:
-    """Return the change vector that a transaction's tombstones in a group cover, if an instance has named one."""
-    for basis in fields.get("bases", ()):
-        if basis["group"] == group and basis.get("tombstone_vector"):
-            return str(basis["tombstone_vector"])
-    return msgspec.UNSET
+def _written_vector(record: Record, transaction: Transaction, id: str) -> str:
+    """Return the change vector of a transaction's write, without the `RAFT` entry that any later write covers."""
+    vector = transaction.checked.vector_of(id) if transaction.checked else ""
+    if not transaction.guarded:
+        return vector
+    return merge_vectors(vector, f"TRXN:{transaction.index}-{Topology.of_record(record).transactions_id}")
 
 
 def count_from(view: View, fields: Fields, index: int) -> None:

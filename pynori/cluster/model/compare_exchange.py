@@ -14,7 +14,11 @@ numbers the document commands of all such transactions of the database.
 
 A guard cannot tell a deleted document from one that no transaction has written, and knows nothing of ordinary writes. A
 *checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves. Its
-writes replace only the `CheckedVersions`. Those of other transactions replace whatever they find, as in RavenDB.
+writes replace only the `CheckedVersions`.
+
+The transaction of a *session* of RavenDB's clients relies on guards. In a group of several instances it has checked
+versions too, and *precedence* over the earlier ordinary writes that they leave out. Without checked versions, a
+transaction *overwrites* whatever it finds. That is safe for a single instance, which applies it before the response.
 
 A *place* is a key in one of the state's tables.
 """
@@ -42,6 +46,7 @@ VOIDED = 1  # the result under the request id of a transaction that is never app
 VALUES = "compare_exchange"
 EXPIRY = "compare_exchange_expiry"
 TRANSACTIONS = "transactions"
+VECTOR_ENTRIES_MAX = 252  # of a checked version. A row holds two more, for `RAFT` and `TRXN`.
 _GROUP_ID_SIZE = 22  # characters of base64, among which a "/" may be
 
 
@@ -78,6 +83,11 @@ class CheckedVersions(msgspec.Struct, frozen=True):
         return merge_vectors(self.common_vector, self.newer_entries.get(id, ""))
 
 
+def fit_in_row(*vectors: str) -> bool:
+    """Return whether a cluster-wide write surely has room for all entries of some change vectors."""
+    return sum(vector.count(",") + 1 for vector in vectors if vector) <= VECTOR_ENTRIES_MAX
+
+
 class Transaction(msgspec.Struct, frozen=True):
     """Document commands of one cluster-wide transaction, for the instances of the database to apply."""
 
@@ -86,8 +96,8 @@ class Transaction(msgspec.Struct, frozen=True):
     guarded: bool
     commands: list[DocumentCommand]
     ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
-    checked: CheckedVersions | msgspec.UnsetType = msgspec.UNSET  # only of a checked transaction
-    tombstone_vector: str | msgspec.UnsetType = msgspec.UNSET  # see `Basis`
+    checked: CheckedVersions | msgspec.UnsetType = msgspec.UNSET  # unless it overwrites
+    has_precedence: bool | msgspec.UnsetType = msgspec.UNSET  # True for a session's transaction with `checked`
 
 
 class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
@@ -105,8 +115,8 @@ class Basis(msgspec.Struct, frozen=True):
     node: str
     since: int  # it had applied all transactions up to this raft index
     ids: list[str]
-    versions: CheckedVersions | None = None  # None if the transaction takes precedence
-    tombstone_vector: str = ""  # Without `versions`, the group's tombstones cover this change vector.
+    versions: CheckedVersions | None = None  # None if it does not limit what the transaction replaces
+    has_precedence: bool = False  # The versions are those of a session, which may include documents outside `ids`.
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -152,11 +162,6 @@ def has_later_transaction(change_vector: str, earlier_vector: str) -> bool:
     earlier = {(tag, id): int(number) for tag, number, id in _TRANSACTION_ENTRY.findall(earlier_vector)}
     entries = _TRANSACTION_ENTRY.findall(change_vector)
     return any(int(number) > earlier.get((tag, id), 0) for tag, number, id in entries)
-
-
-def without_transactions(change_vector: str) -> str:
-    """Return the text of a change vector without its `RAFT` and `TRXN` entries. Their commas remain."""
-    return _TRANSACTION_ENTRY.sub("", change_vector)
 
 
 def check_key(key: str) -> str:

@@ -10,7 +10,7 @@ A *hold* is an instance's lock on the checked documents, which lasts until the t
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -25,19 +25,13 @@ from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
-from pynori.errors import (
-    ClusterTransactionConcurrency,
-    ConcurrencyError,
-    OutcomeNotKnown,
-    PynoriError,
-    RaftConcurrency,
-)
+from pynori.errors import ConcurrencyError, OutcomeNotKnown, PynoriError, RaftConcurrency
+from pynori.http.batch.proposal import Proposal
+from pynori.http.batch.session_checks import SessionShare, check_session
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.holds import Check
-from pynori.server.parts.loaded_versions import find_outdated
-from pynori.server.parts.tombstone_vectors import find_tombstone_vector
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
@@ -46,7 +40,7 @@ from pynori.sharding.surveys import Confirm
 
 HOLD_CALL: Final = "hold"
 END_HOLD_CALL: Final = "end hold"
-DELETED_CALL: Final = "deleted cluster-wide"
+SESSION_CALL: Final = "check session"
 
 Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
 MakeTrial = Callable[[Sequence[int]], "Trial"]  # builds the trial of the commands at the given positions
@@ -96,8 +90,12 @@ class Agreement:
 
         `ids` has the id of each command. The caller applies the transaction, and then calls `end_holds`.
         """
+        return await self._propose_until_current(partial(self.hold, ids, make_trial, confirm), propose)
+
+    async def _propose_until_current(self, hold: Callable[[], Awaitable[list[Basis]]], propose: Propose) -> int:
+        """Hold the documents and propose the transaction, again while the cluster finds a basis outdated."""
         for _ in range(limits.UPDATE_TRIES_MAX):
-            bases = await self.hold(ids, make_trial, confirm)
+            bases = await hold()
             try:
                 return await propose(bases)
             except OutcomeNotKnown:
@@ -106,7 +104,7 @@ class Agreement:
                 await self.end_holds(0)
                 if not isinstance(error, RaftConcurrency):
                     raise
-        raise _outdated_too_often()
+        raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
 
     async def hold(self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None) -> list[Basis]:
         """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
@@ -166,35 +164,66 @@ class Agreement:
         self._holders = []
         await together(map(end_at, holders))
 
-    async def commit(self, propose: Propose) -> int:
-        """As `commit_checked`, without holds. `propose` finds its own bases."""
-        for _ in range(limits.UPDATE_TRIES_MAX):
-            with suppress(RaftConcurrency):
-                return await propose(())
-        raise _outdated_too_often()
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the database, or one of its shards, has several instances."""
+        shards = [None] if self._shards is None else self._shards.map.shards
+        return any(map(self._has_copies, shards))
 
-    async def check_session(self, unguarded: Mapping[str, str], deletions: Mapping[str, str]) -> list[Basis]:
-        """Return the bases of the documents without a guard that a session has read, and of those that it deletes.
+    def _has_copies(self, shard: Shard | None) -> bool:
+        name = self._opened.name if shard is None else shard.name
+        return len(self._server.state.records.instances(name)) > 1
 
-        Both arguments have the change vectors with which the client has read the documents, by id.
+    async def commit_session(self, proposal: Proposal, is_guarded: bool, has_rules: bool, propose: Propose) -> int:
+        """Commit the transaction of a cluster-wide session, and return its raft index. `end_holds` must follow.
 
-        Raises: ClusterTransactionConcurrency if another transaction has written one of `unguarded` since.
+        If its documents are subject to unique rules (`has_rules`), the writers first try it under full holds.
+
+        Raises: ClusterTransactionConcurrency if another transaction has written a document since the session's load.
         """
-        ids = list({**unguarded, **deletions})
-        bases = []
-        shares = await gil.run(self._is_long, partial(self._divide, ids)) if ids else []
-        for share in shares:
-            own_ids = [ids[position] for position in share.positions]
-            own_unguarded = {id: unguarded[id] for id in own_ids if id in unguarded}
-            deleted_vectors = [deletions[id] for id in own_ids if id in deletions]
-            if share.shard is None:
-                holder = None
-                check = await _check_share(self._server.state, self._opened, own_unguarded, deleted_vectors)
-            else:
-                holder, sent_check = await self._call(share.shard, DELETED_CALL, own_unguarded, deleted_vectors)
-                check = msgspec.convert(sent_check, Check)
-            bases.append(self._basis(holder, check, list(own_unguarded)))
-        return bases
+
+        def make_trial(positions: Sequence[int]) -> Trial:
+            return Trial(select_commands(proposal.trial, list(positions)), {})
+
+        async def check_and_propose(holds: Sequence[Basis]) -> int:
+            bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
+            for shard, share in await gil.run(self._is_long, partial(self._divide_session, proposal, is_guarded)):
+                bases.append(await self._check_session(shard, share, takes_hold=not has_rules))
+            return await propose(bases)
+
+        if has_rules:
+            ids = [write["id"] for write in proposal.documents]
+            return await self.commit_checked(ids, make_trial, None, check_and_propose)
+        return await self._propose_until_current(self._begin_without_trial, check_and_propose)
+
+    async def _begin_without_trial(self) -> list[Basis]:
+        self._hold_id = self._server.rand.random_bytes(16).hex()
+        return []
+
+    def _divide_session(self, proposal: Proposal, is_guarded: bool) -> list[tuple[Shard | None, SessionShare]]:
+        """Return what each group has to check for a session. A group that has nothing to check is left out."""
+        documents = proposal.documents
+        loaded = proposal.unguarded if is_guarded else {}
+        session_shares = []
+        for share in self._divide([document["id"] for document in documents]):
+            own_documents = [documents[position] for position in share.positions]
+            unguarded = {id: loaded[id] for document in own_documents if (id := document["id"]) in loaded}
+            writes = _writes_of(own_documents) if self._has_copies(share.shard) else {}
+            if unguarded or writes:
+                session_shares.append((share.shard, SessionShare(writes, unguarded, is_guarded)))
+        return session_shares
+
+    async def _check_session(self, shard: Shard | None, share: SessionShare, takes_hold: bool) -> Basis:
+        hold_id = self._hold_id if takes_hold and share.writes else ""
+        if shard is None:
+            holder = None
+            check = await check_session(self._opened, hold_id, share)
+        else:
+            holder, sent_check = await self._call(shard, SESSION_CALL, hold_id, share)
+            check = msgspec.convert(sent_check, Check)
+        if hold_id:
+            self._holders.append(holder)
+        return self._basis(holder, check, list(share.unguarded), has_precedence=True)
 
     def _divide(self, ids: Sequence[str]) -> list[_Share]:
         """Return the share of each group, in the order of the shards' numbers."""
@@ -211,44 +240,20 @@ class Agreement:
         send = partial(self._shards.network.send, name=name, arguments=arguments)
         return await self._shards.reach(shard, send, writes=False)
 
-    def _basis(self, instance: Instance | None, check: Check, ids: list[str]) -> Basis:
-        findings = (check.since, ids, check.versions, check.tombstone_vector)
+    def _basis(self, instance: Instance | None, check: Check, ids: list[str], has_precedence: bool = False) -> Basis:
+        findings = (check.since, ids, check.versions, has_precedence)
         if instance is None:
             return Basis(self._opened.name, self._opened.group_id, self._server.state.node_tag, *findings)
         return Basis(instance.name, instance.group_id, instance.node, *findings)
 
 
-def _outdated_too_often() -> ConcurrencyError:
-    return ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
-
-
-async def _check_share(
-    state: ClusterState, opened: OpenDatabase, unguarded: Mapping[str, str], deleted_vectors: Sequence[str]
-) -> Check:
-    """Do one instance's part of `Agreement.check_session`."""
-    tombstone_vector = await find_tombstone_vector(opened.database, state, deleted_vectors)
-    since = await _refuse_deleted(opened, unguarded) if unguarded else state.raft_index
-    return Check(since, tombstone_vector=tombstone_vector)
-
-
-async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
-    """Return a raft index as of which no transaction has deleted one of the documents."""
-    since = await opened.holds.catch_up(0)
-    transactions = opened.transactions
-    applied_vector = transactions.applied_vector
-
-    def find_deleted() -> list[str]:
-        outdated = find_outdated(opened.database, seen, applied_vector, transactions.id)
-        return [id for id in outdated if not transactions.has_guard(id)]  # The cluster refuses the others.
-
-    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, find_deleted)
-    if deleted:
-        raise ClusterTransactionConcurrency(
-            "Failed to execute cluster transaction due to the following issues: "
-            f"document '{deleted[0]}' was deleted after it had been loaded, or written without a guard",
-            [{"Id": id, "Type": "Document", "Expected": 0, "Actual": 0} for id in deleted],
-        )
-    return since
+def _writes_of(documents: Sequence[dict[str, Any]]) -> Writes:
+    writes: Writes = {}
+    for document in documents:
+        deletes = writes.setdefault(document["id"], [])
+        if document["document"] is None:
+            deletes.append(None)
+    return writes
 
 
 def register_calls(server: Server) -> None:
@@ -258,7 +263,10 @@ def register_calls(server: Server) -> None:
         part = msgspec.convert(sent_part, Part)
         return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch), writes)
 
+    async def check_share(opened: OpenDatabase, hold_id: str, sent_share: Any) -> Check:
+        return await check_session(opened, hold_id, msgspec.convert(sent_share, SessionShare))
+
     calls = server.sharding.calls
     calls.register(HOLD_CALL, hold)
     calls.register(END_HOLD_CALL, lambda opened, id, index: opened.holds.end(id, index), Needs.OPEN)
-    calls.register(DELETED_CALL, partial(_check_share, server.state))
+    calls.register(SESSION_CALL, check_share)

@@ -60,11 +60,6 @@ class Proposal:
         guard = None if all(vector is None for vector in seen) else self._guard_index(id, seen)
         self.documents.append({"id": id, "document": None, "guard": guard})
 
-    def unguarded_deletions(self, has_guard: Callable[[str], bool]) -> dict[str, str]:
-        """Return the loaded change vectors of the deleted documents without a guard by id, or "" for one not loaded."""
-        ids = (write["id"] for write in self.documents if write["document"] is None)
-        return {id: self.unguarded.get(id) or self._guarded.get(id, "") for id in ids if not has_guard(id)}
-
     def put_value(self, key: str, index: int, text: bytes, expires: int) -> None:
         """Write a compare-exchange value if it still has this index."""
         check_key(key)

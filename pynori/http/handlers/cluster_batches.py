@@ -17,9 +17,6 @@ from functools import partial
 from itertools import chain, starmap
 from typing import Any
 
-import msgspec
-from pynori_core.documents import select_commands
-
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
@@ -34,7 +31,7 @@ from pynori.errors import (
     RequestTimeout,
     TimeoutExpired,
 )
-from pynori.http.batch.agreement import Agreement, Trial, is_supported
+from pynori.http.batch.agreement import Agreement, is_supported
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
@@ -113,28 +110,18 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     state, request_id = request.server.state, request.raft_request_id()
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")
-    unguarded = proposal.unguarded if is_guarded else {}
     has_rules = request.open_database().unique.apply_to(proposal.trial)
-    deletions = await _deletions_to_cover(request, proposal)
-    if not ((unguarded or deletions or has_rules) and await is_supported(state)):
+    needs_check = has_rules or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
+    if not (needs_check and await is_supported(state)):
         if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
             await try_batch(request.open_database().database, proposal.trial)
         return await state.transactions.propose(*transaction, is_guarded, request_id)
 
-    async def propose(holds: Sequence[Basis]) -> int:
-        """The bases of `holds` name no versions, because this kind of transaction replaces whatever it finds."""
-        bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
-        bases += await agreement.check_session(unguarded, deletions)
+    async def propose(bases: Sequence[Basis]) -> int:
         return await state.transactions.propose_on(bases, *transaction, request_id, is_guarded)
 
-    def make_trial(positions: Sequence[int]) -> Trial:
-        return Trial(select_commands(proposal.trial, list(positions)), {})
-
     try:
-        if has_rules:
-            ids = [write["id"] for write in proposal.documents]
-            return await agreement.commit_checked(ids, make_trial, None, propose)
-        return await agreement.commit(propose)
+        return await agreement.commit_session(proposal, is_guarded, has_rules, propose)
     except OutcomeNotKnown as error:
         if not request_id:
             raise
@@ -143,14 +130,6 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         if index := state.transactions.index_of(request_id):  # it is repeated, and its first attempt is committed
             return index
         raise
-
-
-async def _deletions_to_cover(request: Request, proposal: Proposal) -> dict[str, str]:
-    """Return the loaded change vectors by id of the deletions that need a vector (`parts/tombstone_vectors.py`)."""
-    opened = request.open_database()
-    if opened.shard.instance is None and len(request.server.state.records.topology(opened.name).instances) == 1:
-        return {}
-    return await gil.run(is_long_request(request), partial(proposal.unguarded_deletions, opened.transactions.has_guard))
 
 
 async def apply_here(

@@ -11,11 +11,11 @@ from contextlib import closing
 from pynori_core.documents import merge_vectors
 from pynori_core.tools import purged_etag
 
-from pynori.cluster.model.compare_exchange import CheckedVersions
+from pynori.cluster.model.compare_exchange import VECTOR_ENTRIES_MAX, CheckedVersions, fit_in_row
 from pynori.documents.database import Database
 from pynori.documents.patch import is_outside
 from pynori.documents.wire import counts_of, covers
-from pynori.errors import CollectionMismatch, with_our_errors
+from pynori.errors import CollectionMismatch, LimitExceeded, with_our_errors
 
 # For each id that a transaction writes, the collection that each of its deletes names. None stands for any.
 Writes = dict[str, list[str | None]]
@@ -26,6 +26,8 @@ def read_versions(database: Database, writes: Writes, applied_vector: str) -> Ch
     """Return the current versions of the documents that a transaction writes. Any thread may call this.
 
     `applied_vector` covers the cluster-wide transactions that the instance has applied.
+
+    Raises: LimitExceeded if a write could not be applied, because its change vector has too many entries.
     """
     database_vector = database.change_vector  # It is read first, so the snapshot has everything that it counts.
     complete = counts_of(merge_vectors(database_vector, applied_vector))
@@ -55,6 +57,8 @@ def read_versions(database: Database, writes: Writes, applied_vector: str) -> Ch
             for name in {newest.collection, *(version.collection for version in versions)}:
                 _refuse_spared(id, name, deletes)
             collections[id] = newest.collection
+    if not all(fit_in_row(common, entries) for entries in ("", *newer.values())):
+        raise LimitExceeded(f"a cluster-wide write can replace versions from at most {VECTOR_ENTRIES_MAX} instances")
     return CheckedVersions(common, newer, collections)
 
 

@@ -11,9 +11,12 @@ replicate it to each other.
 The puts and deletes of all transactions, called *document commands*, are numbered consecutively. The number is stored
 in the `RAFT:` entry of the change vector.
 
-A *checked* transaction carries the versions that it may replace (`holds.py`), and the writer treats any other version
-as concurrent. Other transactions take precedence over whatever they find, as in RavenDB. If replication has already
-brought a version with the same or a higher number, their command is skipped, and its result is a `Seen`.
+A transaction carries the *checked* versions that it may replace (`holds.py`), and the writer treats any other version
+as concurrent. That of a session then has precedence over an earlier ordinary write (`writer/versions.pyx`).
+
+A transaction without checked versions *overwrites* whatever it finds. A session proposes one for a single instance, or
+beside a node of 0.3.0. If replication has already brought a version with the same or a higher number, its command is
+skipped, and the result is a `Seen`.
 
 A *guard* is a compare-exchange value that belongs to a document, and that a transaction checks to detect concurrent
 changes.
@@ -57,7 +60,6 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.parts.tombstone_vectors import fits_in_tombstone
 
 # How long a shard keeps a transaction's results, which the proposing node fetches from each shard.
 SHARD_RESULTS_KEPT_S = 10
@@ -284,12 +286,20 @@ class ClusterTransactions(Part):
         return left[0].first if left else self._state.transactions.command_count(self._name) + 1
 
     @property
+    def applied_index(self) -> int:
+        """A raft index up to which this instance has applied all transactions."""
+        left = self._state.transactions.oldest(self._name, 1, self._applied)
+        return left[0].index - 1 if left else self._state.raft_index
+
+    @property
     def applied_vector(self) -> str:
         """A change vector that covers those of all applied transactions. The database's own vector leaves them out."""
-        left = self._state.transactions.oldest(self._name, 1, self._applied)
-        raft_index = left[0].index - 1 if left else self._state.raft_index
-        topology = self._topology
-        return f"RAFT:{self.first_command - 1}-{topology.group_id}, TRXN:{raft_index}-{topology.transactions_id}"
+        return f"{self.applied_commands}, TRXN:{self.applied_index}-{self._topology.transactions_id}"
+
+    @property
+    def applied_commands(self) -> str:
+        """The `RAFT` entry of `applied_vector`."""
+        return f"RAFT:{self.first_command - 1}-{self._topology.group_id}"
 
     def own_from(self, first: int) -> str:
         """Return the vector for an *Own* message that covers the document commands from number `first` on."""
@@ -435,9 +445,13 @@ class ClusterTransactions(Part):
         Returns the results of the skipped commands, keyed by their position in the transaction. Any thread may call
         this.
         """
-        if transaction.checked:
-            return self._add_checked(batch, transaction, transaction.checked)
-        return self._add_with_precedence(batch, transaction)
+        batch.is_checked = bool(transaction.checked)
+        if not transaction.checked:
+            return self._add_overwriting(batch, transaction)
+        if transaction.has_precedence:
+            self._add_with_precedence(batch, transaction, transaction.checked)
+            return {}
+        return self._add_checked(batch, transaction, transaction.checked)
 
     def _add_checked(self, batch: Batch, transaction: Transaction, versions: CheckedVersions) -> dict[int, Seen]:
         batch.flags = 0
@@ -471,7 +485,26 @@ class ClusterTransactions(Part):
             vector += f", TRXN:{transaction.index}-{self._topology.transactions_id}"
         return vector
 
-    def _add_with_precedence(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
+    def _add_with_precedence(self, batch: Batch, transaction: Transaction, versions: CheckedVersions) -> None:
+        """Add the commands of a session. A deletion leaves a tombstone even if no document was found for it."""
+        batch.flags = Flag.FROM_CLUSTER
+        written_keys = set()
+        for number, command in enumerate(transaction.commands, transaction.first):
+            id_key = key(command.id)
+            collection = versions.deleted_collections.get(command.id)
+            own_entries = self._vector_of(transaction, number)
+            if command.document is None and collection is None and id_key not in written_keys:
+                # The next document of this id inherits the vector. It has no guard, so it should not inherit `TRXN`.
+                own_entries = f"RAFT:{number}-{self._topology.group_id}"
+            written_keys.add(id_key)
+            vector = merge_vectors(versions.vector_of(command.id), own_entries)
+            agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
+            if command.document is None:
+                batch.delete(command.id, collection=collection or self._last_collection(command.id), **agreed)
+            else:
+                batch.put(command.id, command.document.encode(), **agreed)
+
+    def _add_overwriting(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
         batch.flags = Flag.FROM_CLUSTER
         group, seen = self._topology.group_id, dict[int, Seen]()
         has_others = len(self._topology.instances) > 1
@@ -493,11 +526,7 @@ class ClusterTransactions(Part):
                 # an instance that lags would apply the command to it. It has no guard, so it should not inherit `TRXN`.
                 agreed["collection"] = self._last_collection(command.id)
                 if before == "":
-                    vector = f"RAFT:{number}-{group}"
-            covered = transaction.tombstone_vector
-            if covered and fits_in_tombstone(self._database, command.id, (vector, covered)):
-                vector = merge_vectors(vector, covered)
-            agreed["source_change_vector"] = vector
+                    agreed["source_change_vector"] = f"RAFT:{number}-{group}"
             batch.delete(command.id, before, **agreed)
         return seen
 

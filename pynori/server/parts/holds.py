@@ -18,18 +18,23 @@ starts the revocation, and safety never depends on a clock.
 Holds are kept in memory. A flag on disk, the *note*, says only whether there may be any. If it is set at the next
 start, all documents are locked until the cluster refuses the earlier bases and the transactions that it had accepted
 are applied.
+
+A session's hold is lighter (`take_for_session`). It has no trial and no note, and simply expires, so that sessions
+never keep an instance without a quorum from taking ordinary writes. The invariant does not need it. It only spares this
+instance's own writes from a conflict with the session.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 import msgspec
+from pynori_core.documents import key_of
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import CheckedVersions
@@ -54,7 +59,6 @@ class Check(msgspec.Struct, frozen=True, array_like=True):
 
     since: int  # It had applied all transactions up to this raft index.
     versions: CheckedVersions | None = None
-    tombstone_vector: str = ""  # see `tombstone_vectors.py`
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +142,7 @@ class Holds(Part):
         self._taking_count += 1
         try:
             since = await self.catch_up(index)
-            versions = await self._read_versions(writes)
+            versions = await self.read_versions(writes)
             takes_unique_value = await try_batch(self._database, trial)
             await self._note()
         except BaseException:
@@ -150,18 +154,29 @@ class Holds(Part):
         self._held[id] = _Hold(lock, since, timer, takes_unique_value)
         return Check(since, versions)
 
+    async def take_for_session(self, id: str, document_ids: Collection[str]) -> None:
+        """Make ordinary writes of some documents wait until the hold `id` is ended, or expires."""
+        is_long = len(document_ids) > limits.GIL_STEP_ITEMS
+        lock = await gil.run(is_long, partial(Lock.of_keys, map(key_of, document_ids), Holder.SESSION))
+        await self._database.locks.acquire(lock)
+        self.release(id)  # A call between nodes may be repeated.
+        timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self.release, id)
+        self._held[id] = _Hold(lock, 0, timer, takes_unique_value=False)
+
     def takes_unique_value(self, id: str) -> bool:
         """Return whether the transaction of a hold that was just taken gives a document a new unique value."""
         return self._held[id].takes_unique_value
 
-    async def _read_versions(self, writes: Writes) -> CheckedVersions:
+    async def read_versions(self, writes: Writes, is_guarded: bool = True) -> CheckedVersions:
         """Return the versions of locked documents, including the writes that were submitted before the lock.
 
         They are read before the trial. A version that replication brings later thus counts as concurrent.
         """
         if writes:
             await self._database.finish_writes()
-        read = partial(read_versions, self._database, writes, self._transactions.applied_vector)
+        # A write that sets no guard must not take over the `TRXN` entry of another document through the common vector.
+        applied = self._transactions.applied_vector if is_guarded else self._transactions.applied_commands
+        read = partial(read_versions, self._database, writes, applied)
         return await gil.run(len(writes) > limits.GIL_STEP_ITEMS, read)
 
     async def end(self, id: str, index: int) -> None:
@@ -236,8 +251,10 @@ class Holds(Part):
         return bool(self._held or self._taking_count or self._database.locks)
 
     async def close(self) -> None:
-        for hold in self._held.values():
+        for id, hold in list(self._held.items()):
             hold.timer.cancel()
+            if hold.lock.holder is Holder.SESSION:
+                self.release(id)
         self._database.locks.abandon(Holder.CLUSTER_TRANSACTION)
         await self._tasks.cancel()
         if self._idle_timer is not None:
