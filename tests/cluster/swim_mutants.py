@@ -57,7 +57,7 @@ _EDITS = {
     "time to refute does not grow with the nodes": ("max(1.0, math.log10(len(self.members) + 1))", "1.0"),
     "who leaves is remembered": ("            self._rumours.forget(gone)\n", ""),
     "strangers are heard": (
-        "        if source is None:\n            return\n",
+        "        if source is None:\n            self._answer_stranger(message)\n            return\n",
         (
             "        if source is None:\n"
             "            source = self.members[message.source] = Member(message.source, now_ms)\n"

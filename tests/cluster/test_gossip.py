@@ -16,6 +16,7 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.consensus import channels
+from pynori.cluster.consensus.transport import _GOSSIP, Transport
 from pynori.cluster.membership import gossip
 from pynori.cluster.membership.swim_types import Liveness, SwimKind, SwimMessage
 from pynori.cluster.model.database_topology import Topology
@@ -265,3 +266,24 @@ def _walk(scenario: Scenario, network: Network) -> None:
         (there, []),
         (scenario.group(1, "Spade"), scenario.ask(1, "GET", "/admin/cluster/observer/decisions")["ObserverLog"]),
     )
+
+
+def test_a_joining_node_responds_to_probes_before_it_has_the_topology(tmp_path, monkeypatch):
+    async def steps(cluster):
+        founder = await cluster.add()
+        joiner = await cluster.add()
+        take = Transport._take
+        is_deaf = True
+
+        def take_only_gossip(transport, kind, payload):
+            if not is_deaf or transport is founder.state.driver.transport or kind == _GOSSIP:
+                take(transport, kind, payload)
+
+        monkeypatch.setattr(Transport, "_take", take_only_gossip)
+        adding = asyncio.create_task(founder.server.nodes.add(joiner.server.url))
+        await until(lambda: any(sight.answered_ms for sight in founder.state.gossip.sights().values()))
+        assert not joiner.state.gossip.sights()
+        is_deaf = False
+        await adding
+
+    run(tmp_path, steps, probe_period_ms=100)

@@ -55,6 +55,10 @@ class Transport(Channels):
         channel = self.channel(node_id)
         if channel is not None:
             channel.send(_GOSSIP, payload)
+            return
+        peer = self._peers.get(node_id)
+        if peer is not None and peer.is_guest and peer.channel is None:  # Its next ping can then be answered.
+            self._open(node_id, peer)
 
     def _receiver(self, node_id: object) -> Receiver:
         return self._take

@@ -47,6 +47,7 @@ class _Probe:
     """The probe of this period."""
 
     target: int
+    incarnation: int  # of the target when the probe began
     number: int
     begun_ms: float
     step_ms: float
@@ -179,9 +180,10 @@ class Swim:
         self._plan()
 
     def step(self, message: SwimMessage, now_ms: float) -> None:
-        """Process a message of another member. A message from a node that is not a member is ignored."""
+        """Process a message of another member. Of a node that is not a member, only pings count."""
         source = self.members.get(message.source)
         if source is None:
+            self._answer_stranger(message)
             return
         self._notice_pause(now_ms)
         source.answered_ms = now_ms
@@ -201,6 +203,19 @@ class Swim:
             self._send_table(SwimKind.TABLE, message.source)
         self._plan()
 
+    def _answer_stranger(self, message: SwimMessage) -> None:
+        """Respond to the ping of a node that already counts this one as a member, although this one does not know it.
+
+        A joining node is probed before it has received the list of members.
+        """
+        if message.kind is not SwimKind.PING:
+            return
+        for news in message.news:
+            if news.subject == self.node_id and news.state is not ALIVE:
+                self._refute(news)
+        word = News(self.node_id, ALIVE, self.incarnation, 0)
+        self._messages.append(SwimMessage(SwimKind.ACK, message.source, self.node_id, message.number, 0, (word,)))
+
     def take_messages(self) -> list[SwimMessage]:
         """The messages to send. Each is handed out once."""
         messages, self._messages = self._messages, []
@@ -213,7 +228,9 @@ class Swim:
         target = self._choose()
         duration_ms = period_ms * (1 + self.score)
         self._number += 1
-        self._probe = probe = _Probe(target, self._number, now_ms, duration_ms / _STEPS, now_ms + duration_ms)
+        incarnation = self.members[target].incarnation
+        probe = _Probe(target, incarnation, self._number, now_ms, duration_ms / _STEPS, now_ms + duration_ms)
+        self._probe = probe
         if self.members[target].state is FAILED:
             # A failed member gets a single ping, which tells it its state. No helpers are asked.
             probe.steps, probe.end_ms = _ASK_STEP, now_ms + period_ms
@@ -247,9 +264,9 @@ class Swim:
                 self._send(SwimKind.REQUEST, helper, probe.number, probe.target)
 
     def _end_probe(self, probe: _Probe, now_ms: float) -> None:
-        """End a probe, and suspect its target if it has not responded."""
+        """End a probe, and suspect its target unless it has responded, or has refuted a suspicion meanwhile."""
         member = self.members[probe.target]
-        if probe.is_answered or member.state is FAILED:
+        if probe.is_answered or member.state is FAILED or member.incarnation > probe.incarnation:
             return
         self.counts.missed += 1
         if not probe.helpers or probe.nacks < probe.helpers:
@@ -389,6 +406,11 @@ class Swim:
         if news.state is ALIVE:
             self.incarnation = max(self.incarnation, news.incarnation)
             return
+        self._refute(news)
+        if news.state is FAILED:
+            self._send_table(SwimKind.TABLE, source)
+
+    def _refute(self, news: News) -> None:
         if news.incarnation >= self.incarnation:
             self.incarnation = news.incarnation + 1
             self.counts.refuted += 1
@@ -396,8 +418,6 @@ class Swim:
         word = News(self.node_id, ALIVE, self.incarnation, 0)
         if not self._rumours.holds(word):
             self._spread(word)
-        if news.state is FAILED:
-            self._send_table(SwimKind.TABLE, source)
 
     def _spread(self, news: News) -> None:
         times = self._options.news_repeats * math.ceil(math.log2(len(self.members) + 2))
