@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from pynori.cluster.state import cluster_state
 from pynori.server.parts import holds
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -111,6 +112,94 @@ def test_an_earlier_write_of_another_node_loses_and_is_kept(tmp_path, command, a
         for node in nodes:
             assert authors_of(node, "users/1") == ([] if command is DELETION else [author])
             assert "earlier" in await kept_authors(node)
+
+    run(tmp_path, steps)
+
+
+@each_write
+@pytest.mark.parametrize("is_later", [False, True])
+@pytest.mark.parametrize("is_checked", [False, True])
+def test_a_higher_number_of_another_group_changes_nothing(tmp_path, command, author, is_later, is_checked):
+    """A document has such a number after a resharding, or if it comes from another database."""
+
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        batch = database(b).batch()
+        batch.put("users/1", json.dumps(USERS).encode(), source_change_vector=f"RAFT:100-{'R' * 21}A")
+        await database(b).submit(batch)
+        if is_checked:
+            await create_document(nodes, "missing")
+        async with lagging(b):
+            await put(b, "users/1", by="earlier", **USERS)
+            assert (await save(a, command, None)).status == 201
+            if is_later:
+                await put(b, "users/1", by="later", **USERS)
+        await converge(nodes)
+        winners = [] if command is DELETION else [author]
+        expected = sorted([author, "later"]) if is_later else winners
+        assert [authors_of(node, "users/1") for node in nodes] == [expected] * 2
+
+    run(tmp_path, steps)
+
+
+def test_instances_agree_on_a_session_that_overwrites_beside_an_older_node(tmp_path, monkeypatch):
+    monkeypatch.setattr(cluster_state, "LEVEL", 4)
+
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause(a)
+        async with lagging(b):
+            assert (await save(a, UPDATE, None)).status == 201
+            await put(b, "users/1", by="later", **USERS)
+            await until(lambda: database(a).conflict_count)
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_consecutive_sessions_leave_no_revision_if_the_second_node_lags(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await pair(cluster)
+        pause_all(nodes)
+        await put(a, "users/1", **USERS)
+        is_checked, may_propose = delay_proposals(b)
+        async with lagging(b):
+            (first,) = (await save_all(a, [put_command("users/1", "first")]))["Results"]
+            second = asyncio.create_task(save(b, UPDATE, first["@change-vector"]))
+            await is_checked.wait()
+        may_propose.set()
+        assert (await second).status == 201
+        await converge(nodes)
+        assert [await kept_authors(node) for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_a_report_does_not_make_a_session_start_again(tmp_path):
+    async def steps(cluster):
+        a, _ = await pair(cluster)
+        is_checked, may_propose = delay_proposals(a)
+        session = asyncio.create_task(save(a, UPDATE, None))
+        await is_checked.wait()
+        is_checked.clear()
+        for _ in range(2):
+            await a.state.transactions.applied("db", a.state.raft_index)
+        may_propose.set()
+        assert (await session).status == 201
+        assert not is_checked.is_set()
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_that_finds_nothing_passes_no_guard_on(tmp_path):
+    async def steps(cluster):
+        a, _ = await pair(cluster)
+        (first,) = (await save_all(a, [put_command("users/2", "first")]))["Results"]
+        update = put_command("users/2", "second") | {"OriginalChangeVector": first["@change-vector"]}
+        await save_all(a, [update, {"Type": "DELETE", "Id": "users/1"}])
+        assert "TRXN" not in await put(a, "users/1", **USERS)
 
     run(tmp_path, steps)
 

@@ -247,8 +247,29 @@ cdef int order_in_common_group(const VectorEntry* left, int left_count, const Ve
     return 0
 
 
+cdef bint has_other_group(const VectorEntry* left, int left_count, const VectorEntry* right,
+                          int right_count) noexcept nogil:
+    """Whether `left` has seen cluster-wide writes of a group that `right` does not name."""
+    cdef int index
+    for index in range(left_count):
+        if vector_raft(&left[index], 1) and not names_group(right, right_count, &left[index]):
+            return True
+    return False
+
+
+cdef bint names_group(const VectorEntry* entries, int count, const VectorEntry* group) noexcept nogil:
+    cdef int index
+    for index in range(count):
+        if entries[index].tag == group.tag and not memcmp(entries[index].id, group.id, DATABASE_ID_SIZE):
+            return True
+    return False
+
+
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """Prefer the version that has seen more cluster-wide writes, then one written on top of one. Else NULL.
+
+    Numbers of different groups cannot be compared. If each version has seen a group that the other has not, only a
+    write with precedence and the later timestamp wins.
 
     Precedence does not reach into the future. An instance that lags accepts writes after the cluster-wide one has been
     acknowledged, so an ordinary write with a later timestamp never loses to it.
@@ -257,15 +278,21 @@ cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept
     deletion therefore wins over a document only by a higher number of one group, or by precedence and a later time.
     """
     cdef Version* left = settled.winner
+    cdef const ContentVersion* content = &settled.content
     cdef bint left_wins
-    cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
-    cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
-    cdef int order = order_in_common_group(settled.content.vector, settled.content.count, right.content_vector,
-                                           right.content_count)
+    cdef bint left_has_more = has_other_group(content.vector, content.count, right.content_vector, right.content_count)
+    cdef bint right_has_more = has_other_group(right.content_vector, right.content_count, content.vector, content.count)
+    cdef int order = order_in_common_group(content.vector, content.count, right.content_vector, right.content_count)
     if order:
         left_wins = order > 0
-    elif left_seen != right_seen:
-        left_wins = left_seen > right_seen
+    elif left_has_more != right_has_more:
+        left_wins = left_has_more
+    elif left_has_more:
+        if content.header.last_modified == right.content.last_modified:
+            return NULL
+        left_wins = content.header.last_modified > right.content.last_modified
+        if not (content.header.flags if left_wins else right.content.flags):
+            return NULL
     elif left.content.flags != right.content.flags:
         left_wins = not left.content.flags
     else:

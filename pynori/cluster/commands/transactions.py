@@ -72,12 +72,12 @@ def _check_basis(view: View, basis: Basis) -> None:
         raise RaftConcurrency(f"the instance of '{basis.database}' on node {basis.node} has been removed")
     if is_shard(record) and (shard := Shard.of(record)).state is not State.SERVING:
         raise ShardMoved(f"{shard.title} is being replaced by other shards")
+    if basis.has_precedence and not basis.ids:
+        return  # Nothing can outdate it.
     # The state has every transaction that the instance has not reported as applied. A later report also ends its holds.
     reported: dict[str, int] = view.get("transactions_applied", basis.group) or {}
     if reported.get(basis.node, 0) > basis.since:
         raise RaftConcurrency(f"node {basis.node} has gone on since it checked the documents")
-    if not basis.ids:
-        return
     later = _transactions_after(view, record, basis.since)
     written = {key_of(command.id) for transaction in later for command in transaction.commands}
     if written and not written.isdisjoint(map(key_of, basis.ids)):
@@ -188,10 +188,12 @@ def _with_later_writes(
 ) -> CheckedVersions:
     """Extend the checked versions of a session to what transactions have written after the raft index `since`.
 
-    A guard does not always exclude those, and a refusal could starve a session that writes without reading. Writes with
-    precedence are ordered by their numbers. But one without it looks like an ordinary write, and could be in conflict.
+    A guard does not always exclude those, and a refusal could starve a session that writes without reading. A write
+    without precedence looks like an ordinary one, and could otherwise be in conflict with the session. One with
+    precedence loses by its number in any case, so it is only looked for if a guard points to it.
     """
-    if (view.get("cluster_transactions", LAST_CHECKED_KEY) or 0) <= since:
+    last_checked = view.get("cluster_transactions", LAST_CHECKED_KEY) or 0
+    if last_checked <= since and all(document["guard"] <= since for document in fields["documents"]):
         return versions
     ids_by_key: dict[bytes, list[str]] = {}
     for document in fields["documents"]:

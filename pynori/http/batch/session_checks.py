@@ -50,8 +50,9 @@ async def check_session(opened: OpenDatabase, hold_id: str, share: SessionShare)
 
 async def _read_versions(opened: OpenDatabase, share: SessionShare) -> CheckedVersions:
     """Return the versions that a share replaces. If they cannot be named, it is left to win by its precedence."""
+    has_deletions = any(share.writes.values())
     try:
-        return await opened.holds.read_versions(share.writes, share.is_guarded)
+        return await opened.holds.read_versions(share.writes, sets_guards=share.is_guarded and not has_deletions)
     except LimitExceeded:
         return CheckedVersions("", {}, {})
 

@@ -167,7 +167,7 @@ class Holds(Part):
         """Return whether the transaction of a hold that was just taken gives a document a new unique value."""
         return self._held[id].takes_unique_value
 
-    async def read_versions(self, writes: Writes, is_guarded: bool = True) -> CheckedVersions:
+    async def read_versions(self, writes: Writes, sets_guards: bool = True) -> CheckedVersions:
         """Return the versions of locked documents, including the writes that were submitted before the lock.
 
         They are read before the trial. A version that replication brings later thus counts as concurrent.
@@ -175,7 +175,7 @@ class Holds(Part):
         if writes:
             await self._database.finish_writes()
         # A write that sets no guard must not take over the `TRXN` entry of another document through the common vector.
-        applied = self._transactions.applied_vector if is_guarded else self._transactions.applied_commands
+        applied = self._transactions.applied_vector if sets_guards else self._transactions.applied_commands
         read = partial(read_versions, self._database, writes, applied)
         return await gil.run(len(writes) > limits.GIL_STEP_ITEMS, read)
 
