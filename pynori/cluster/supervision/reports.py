@@ -65,7 +65,7 @@ class Instance:
 class NodeHealth:
     """What the leader knows of one node."""
 
-    seen_ms: float  # when it was heard last; before it was, when the leader began to lead
+    seen_ms: float  # when it was heard last; before it was, when the leader began to lead, or the node joined
     number: int = 0  # frames that have come
     free_bytes: int = 0
     total_bytes: int = 0

@@ -63,7 +63,6 @@ class Supervision(Service):
         self._fresh_tags: set[str] = set()  # of the nodes that have reported lately
         self._verifiable_since_ms: WeakKeyDictionary[OpenDatabase, float] = WeakKeyDictionary()
         self._term = 0  # The term in which this node is the leader, or 0 if it is not.
-        self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
         self._suspended_since_ms: float | None = None  # as far as this node has seen
@@ -223,7 +222,6 @@ class Supervision(Service):
         term = driver.term if driver.is_leader else 0
         if term != self._term:
             self._term = term
-            self._leads_since_ms = self._clock.monotonic_ms()
             self._nodes = {}
             self._settled_keys.clear()
             self._unheard = set()
@@ -231,7 +229,8 @@ class Supervision(Service):
         if not term:
             return
         tags = topology.nodes(self._state.topology)
-        self._nodes = {tag: self._nodes.get(tag) or NodeHealth(self._leads_since_ms) for tag in tags}
+        now_ms = self._clock.monotonic_ms()
+        self._nodes = {tag: self._nodes.get(tag) or NodeHealth(now_ms) for tag in tags}
 
     def _take(self, payload: bytes) -> None:
         """Take the report of another node."""
