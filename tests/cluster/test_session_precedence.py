@@ -79,6 +79,24 @@ def test_a_write_on_an_instance_that_lags_is_not_lost(tmp_path, command, author,
     run(tmp_path, steps)
 
 
+def test_a_resolved_write_stays_later_than_the_next_session(tmp_path):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster, resolves=True)
+        await create_document(nodes, "ordinary")
+        async with lagging(b) as apply_until:
+            deletion = await save_all(a, [{"Type": "DELETE", "Id": "users/1"}])
+            assert (await save(a, UPDATE, None)).status == 201
+            await put(b, "users/1", by="later", **USERS)
+            await b.state.wait_for_index(deletion["TransactionIndex"])
+            await apply_until(deletion["TransactionIndex"])
+            await until(lambda: not database(b).conflict_count)
+        await converge(nodes)
+        await until(lambda: not any(database(node).conflict_count for node in nodes))
+        assert [authors_of(node, "users/1") for node in nodes] == [["later"]] * 2
+
+    run(tmp_path, steps)
+
+
 def test_a_rule_resolves_to_the_later_write_and_a_session_can_save_that(tmp_path):
     async def steps(cluster):
         nodes = a, b = await create_database(cluster, resolves=True)
@@ -159,18 +177,20 @@ def test_instances_agree_on_a_session_that_overwrites_beside_an_older_node(tmp_p
     run(tmp_path, steps)
 
 
-def test_consecutive_sessions_leave_no_revision_if_the_second_node_lags(tmp_path):
+@pytest.mark.parametrize("query", ["", "?disableAtomicDocumentWrites=true"], ids=["guards", "no guards"])
+def test_consecutive_sessions_leave_no_revision_if_the_second_node_lags(tmp_path, query):
     async def steps(cluster):
         nodes = a, b = await pair(cluster)
         pause_all(nodes)
         await put(a, "users/1", **USERS)
         is_checked, may_propose = delay_proposals(b)
         async with lagging(b):
-            (first,) = (await save_all(a, [put_command("users/1", "first")]))["Results"]
-            second = asyncio.create_task(save(b, UPDATE, first["@change-vector"]))
+            (first,) = (await save_all(a, [put_command("users/1", "first")], query))["Results"]
+            update = put_command("users/1", "second") | {"OriginalChangeVector": first["@change-vector"]}
+            second = asyncio.create_task(save_all(b, [update], query))
             await is_checked.wait()
         may_propose.set()
-        assert (await second).status == 201
+        await second
         await converge(nodes)
         assert [await kept_authors(node) for node in nodes] == [[]] * 2
 
@@ -328,17 +348,37 @@ def test_a_write_without_guards_does_not_take_the_guard_of_another_document(tmp_
     run(tmp_path, steps)
 
 
+async def create_shards(a, b, c):
+    """Create shard 0 on the first node, and shard 1 on the two others. Return an id for each shard's number."""
+    shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B", "C"]}}
+    record = {"DatabaseName": "db", "Sharding": {"Shards": shards}, "Settings": EVENTUAL}
+    await Api(a.server, a.listener).json("PUT", "/admin/databases?name=db", record, 201)
+    await until(lambda: all(node.server.databases.look_up("db$1")[0] for node in (b, c)))
+    await until(lambda: all(node.server.databases.find("db$1").holds.has_all_documents for node in (b, c)))
+    shard_map = a.state.sharded.get("db")
+    return {shard_map.shard_of(f"users/{number}").number: f"users/{number}" for number in range(20)}
+
+
+def test_a_shard_ends_its_hold_while_another_has_yet_to_apply_the_session(tmp_path, monkeypatch):
+    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        ids = await create_shards(a, b, c)
+        checking = b.server.databases.find("db$1").database
+        async with lagging(a, "db$0"):
+            session = asyncio.create_task(save_all(a, [put_command(id, "session") for id in ids.values()]))
+            await until(lambda: checking.get(ids[1]) and not checking.locks)
+        await session
+
+    run(tmp_path, steps)
+
+
 def test_a_write_on_a_copy_of_a_shard_that_lags_is_not_lost(tmp_path):
     async def steps(cluster):
         a, b, c = await cluster.of(3)
-        shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B", "C"]}}
-        record = {"DatabaseName": "db", "Sharding": {"Shards": shards}, "Settings": EVENTUAL}
-        await Api(a.server, a.listener).json("PUT", "/admin/databases?name=db", record, 201)
-        shard_map = a.state.sharded.get("db")
-        ids = {shard_map.shard_of(f"users/{number}").number: f"users/{number}" for number in range(20)}
-        await until(lambda: all(node.server.databases.look_up("db$1")[0] for node in (b, c)))
+        ids = await create_shards(a, b, c)
         first, second = (node.server.databases.find("db$1") for node in (b, c))
-        await until(lambda: first.holds.has_all_documents and second.holds.has_all_documents)
         await save_all(a, [put_command(id, "first") for id in ids.values()])
         await second.holds.catch_up(a.state.raft_index)
         for link in first.replication.outgoing:

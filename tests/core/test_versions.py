@@ -276,6 +276,41 @@ def test_precedence_holds_only_over_earlier_writes(instances, author, is_later, 
         assert is_later or (instance.get("x") or {}).get("by") == author
 
 
+def test_a_resolution_is_not_dated_back_to_a_deletion(instances) -> None:
+    a, b, _ = instances
+    ticks = 639_000_000_000_000_000
+    write_at_time(a, "first", ticks)
+    b.pull(a)
+    write_at_time(a, None, ticks + 1)
+    write_at_time(b, "latest", ticks + 2)
+    written_at = b.get("x")["@metadata"]["@last-modified"]
+    b.pull(a)
+    b.resolve("x", {"by": "latest"}, [version.change_vector for version in b.versions("x")])
+    assert b.get("x")["@metadata"]["@last-modified"] == written_at
+
+
+@pytest.mark.parametrize("is_first_later", [False, True])
+def test_of_two_sessions_that_are_each_ahead_in_one_group_the_later_wins(instances, is_first_later) -> None:
+    a, b, _ = instances
+    ticks = 639_000_000_000_000_000
+    write_at_time(a, "first", ticks + (1 if is_first_later else -1), f"RAFT:2-{'Q' * 21}A, RAFT:1-{'R' * 21}A")
+    write_at_time(b, "second", ticks, f"RAFT:1-{'Q' * 21}A, RAFT:2-{'R' * 21}A")
+    meet(a, b)
+    assert a.get("x")["by"] == b.get("x")["by"] == ("first" if is_first_later else "second")
+
+
+@pytest.mark.parametrize("is_later", [False, True])
+def test_a_session_does_not_win_over_a_later_one_of_another_database(instances, is_later) -> None:
+    source, replica, _ = instances
+    ticks = 639_000_000_000_000_000
+    write_at_time(source, "source", ticks, f"RAFT:2-{'Q' * 21}A")
+    write_at_time(replica, "replica", ticks + (1 if is_later else -1), f"RAFT:1-{'Q' * 21}A, RAFT:1-{'R' * 21}A")
+    meet(source, replica)
+    for instance in (source, replica):
+        assert len(instance.versions("x")) == (2 if is_later else 0)
+        assert is_later or instance.get("x")["by"] == "source"
+
+
 def test_hilo_documents_keep_the_higher_number(instances: list[Instance]) -> None:
     """Ranges are given on both sides of a split, and the document that counts them is in no conflict after it."""
     a, b, _ = instances

@@ -226,84 +226,70 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
     return value.integer if value.type == BLITTABLE_INTEGER else 0
 
 
-cdef int order_in_common_group(const VectorEntry* left, int left_count, const VectorEntry* right,
-                               int right_count) noexcept nogil:
-    """Return 1 if `left` has seen more cluster-wide writes of a group that both name, -1 if `right` has, or else 0.
+cdef bint is_ahead(const VectorEntry* left, int left_count, const VectorEntry* right, int right_count,
+                   bint in_common_group) noexcept nogil:
+    """Whether `left` has seen more cluster-wide writes of some group. With `in_common_group`, both must name it.
 
     Each group numbers its writes by itself, and a document keeps the numbers of earlier groups, as after a resharding.
     """
-    cdef const VectorEntry* first
-    cdef const VectorEntry* second
-    cdef int left_index, right_index
-    for left_index in range(left_count):
-        first = &left[left_index]
-        if not vector_raft(first, 1):
-            continue
-        for right_index in range(right_count):
-            second = &right[right_index]
-            if second.tag == first.tag and second.etag != first.etag and not memcmp(
-                    second.id, first.id, DATABASE_ID_SIZE):
-                return 1 if first.etag > second.etag else -1
-    return 0
-
-
-cdef bint has_other_group(const VectorEntry* left, int left_count, const VectorEntry* right,
-                          int right_count) noexcept nogil:
-    """Whether `left` has seen cluster-wide writes of a group that `right` does not name."""
+    cdef uint64_t right_number
     cdef int index
     for index in range(left_count):
-        if vector_raft(&left[index], 1) and not names_group(right, right_count, &left[index]):
+        if not vector_raft(&left[index], 1):
+            continue
+        right_number = number_in_group(right, right_count, &left[index])
+        if left[index].etag > right_number and (right_number or not in_common_group):
             return True
     return False
 
 
-cdef bint names_group(const VectorEntry* entries, int count, const VectorEntry* group) noexcept nogil:
+cdef uint64_t number_in_group(const VectorEntry* entries, int count, const VectorEntry* group) noexcept nogil:
     cdef int index
     for index in range(count):
         if entries[index].tag == group.tag and not memcmp(entries[index].id, group.id, DATABASE_ID_SIZE):
-            return True
-    return False
+            return entries[index].etag
+    return 0
 
 
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """Prefer the version that has seen more cluster-wide writes, then one written on top of one. Else NULL.
 
-    Numbers of different groups cannot be compared. If each version has seen a group that the other has not, only a
-    write with precedence and the later timestamp wins.
+    The groups that both name count first. If each version is ahead in some group, only a write with precedence and the
+    later timestamp wins.
 
     Precedence does not reach into the future. An instance that lags accepts writes after the cluster-wide one has been
-    acknowledged, so an ordinary write with a later timestamp never loses to it.
+    acknowledged, so an ordinary write with a later timestamp never loses to it. Nor does a later cluster-wide write of
+    another group.
 
     A purge forgets the cluster entries of a tombstone, so a document without them may have been created after it. A
     deletion therefore wins over a document only by a higher number of one group, or by precedence and a later time.
     """
     cdef Version* left = settled.winner
     cdef const ContentVersion* content = &settled.content
-    cdef bint left_wins
-    cdef bint left_has_more = has_other_group(content.vector, content.count, right.content_vector, right.content_count)
-    cdef bint right_has_more = has_other_group(right.content_vector, right.content_count, content.vector, content.count)
-    cdef int order = order_in_common_group(content.vector, content.count, right.content_vector, right.content_count)
-    if order:
-        left_wins = order > 0
-    elif left_has_more != right_has_more:
-        left_wins = left_has_more
-    elif left_has_more:
-        if content.header.last_modified == right.content.last_modified:
-            return NULL
-        left_wins = content.header.last_modified > right.content.last_modified
-        if not (content.header.flags if left_wins else right.content.flags):
-            return NULL
-    elif left.content.flags != right.content.flags:
-        left_wins = not left.content.flags
-    else:
+    cdef bint left_wins = is_ahead(content.vector, content.count, right.content_vector, right.content_count, True)
+    cdef bint right_wins = is_ahead(right.content_vector, right.content_count, content.vector, content.count, True)
+    cdef bint is_by_number = left_wins != right_wins
+    cdef bint left_is_ahead = is_ahead(content.vector, content.count, right.content_vector, right.content_count, False)
+    cdef bint right_is_ahead = is_ahead(right.content_vector, right.content_count, content.vector, content.count, False)
+    cdef bint is_each_ahead = left_is_ahead and right_is_ahead
+    if not left_is_ahead and not right_is_ahead:
+        left_wins = content.header.flags == 0
+        right_wins = right.content.flags == 0
+    elif not is_each_ahead:
+        left_wins = left_is_ahead
+        right_wins = right_is_ahead
+    elif not is_by_number:
+        left_wins = content.header.flags != 0 and content.header.last_modified > right.content.last_modified
+        right_wins = right.content.flags != 0 and right.content.last_modified > content.header.last_modified
+    if left_wins == right_wins:
         return NULL
     cdef Version* winner = left if left_wins else right
     cdef Version* loser = right if left_wins else left
     cdef ContentHeader winning = settled.content.header if left_wins else right.content
     cdef ContentHeader losing = right.content if left_wins else settled.content.header
-    if not losing.flags and losing.last_modified > winning.last_modified:
+    if losing.last_modified > winning.last_modified and (not losing.flags or is_each_ahead):
         return NULL
-    if order or winner.body_size or not loser.body_size:
+    if is_by_number or winner.body_size or not loser.body_size:
         return winner
     return winner if winning.flags and losing.last_modified < winning.last_modified else NULL
 
@@ -764,6 +750,7 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
     cdef ResolveOrder order
     cdef Subject subject
     cdef Version* greatest = &versions[0]
+    cdef uint64_t latest = 0
     cdef int vector_count = 0
     cdef int count = 0
     cdef int index
@@ -784,9 +771,11 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
             return vector_refuse(failure)
         content_join(&content, versions[index].content_vector, versions[index].content_count)
         content.header.last_modified = max64(content.header.last_modified, versions[index].content.last_modified)
+        latest = max64(latest, versions[index].last_modified)
         if version_order(writer, command, &versions[index], greatest) > 0:
             greatest = &versions[index]
     outcome = greatest[0]
+    outcome.last_modified = latest     # The greatest version may be an earlier deletion.
     outcome.body_size = 0
     code = keep(writer, &outcome)
     if code == OK and not order.deleted:

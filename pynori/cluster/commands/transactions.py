@@ -84,10 +84,10 @@ def _check_basis(view: View, basis: Basis) -> None:
         raise RaftConcurrency("another cluster-wide transaction has written one of the documents")
 
 
-def _transactions_after(view: View, record: Record, index: int) -> Iterator[Transaction]:
-    """Yield the transactions of a group after a raft index, in no set order."""
+def _transactions_after(view: View, record: Record, index: int) -> list[Transaction]:
+    """Return the transactions of a group after a raft index, in their order."""
     stored = view.values_from(TRANSACTIONS, f"{group_id(record)}/", transaction_place(record, index + 1))
-    return map(read_transaction, stored)
+    return sorted(map(read_transaction, stored), key=lambda transaction: transaction.index)
 
 
 def void(view: View, fields: Fields, index: int) -> int:
@@ -190,10 +190,11 @@ def _with_later_writes(
 
     A guard does not always exclude those, and a refusal could starve a session that writes without reading. A write
     without precedence looks like an ordinary one, and could otherwise be in conflict with the session. One with
-    precedence loses by its number in any case, so it is only looked for if a guard points to it.
+    precedence loses by its number in any case, so it is not looked for if the guards show none.
     """
     last_checked = view.get("cluster_transactions", LAST_CHECKED_KEY) or 0
-    if last_checked <= since and all(document["guard"] <= since for document in fields["documents"]):
+    are_guards_older = fields["guarded"] and all(document["guard"] <= since for document in fields["documents"])
+    if last_checked <= since and are_guards_older:
         return versions
     ids_by_key: dict[bytes, list[str]] = {}
     for document in fields["documents"]:

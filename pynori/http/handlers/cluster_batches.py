@@ -54,7 +54,15 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     opened, is_long = request.open_database(), is_long_request(request)
     proposal = await admit(request, commands)
     agreement = Agreement(request.server, opened, is_long)
-    index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+
+    async def commit() -> int:
+        index = await agree(request, proposal, agreement)
+        if opened.shard.instance is not None:
+            # Each shard ends its hold when it has applied its part. A batch that waits there may block another part.
+            await agreement.end_holds(index)
+        return index
+
+    index, applied = await apply_here(opened, commit(), proposal.documents)
     await agreement.end_holds(index)
     return await gil.run(is_long, partial(answer, commands, index, applied))
 
