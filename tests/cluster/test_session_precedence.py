@@ -7,7 +7,7 @@ import random
 import pytest
 
 from pynori.cluster.state import cluster_state
-from pynori.server.parts import holds
+from pynori.server.parts import cluster_transactions, holds
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
     USERS,
@@ -370,6 +370,34 @@ def test_a_shard_ends_its_hold_while_another_has_yet_to_apply_the_session(tmp_pa
             session = asyncio.create_task(save_all(a, [put_command(id, "session") for id in ids.values()]))
             await until(lambda: checking.get(ids[1]) and not checking.locks)
         await session
+
+    run(tmp_path, steps)
+
+
+def test_the_results_of_a_shard_are_fetched_while_another_lags(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        ids = await create_shards(a, b, c)
+        quick = a.server.databases.find("db$0")
+        async with lagging(b, "db$1"):
+            session = asyncio.create_task(save_all(a, [put_command(id, "session") for id in ids.values()]))
+            await until(lambda: quick.transactions.last_applied and not quick.transactions._results)
+        assert [result["@collection"] for result in (await session)["Results"]] == ["Users"] * 2
+
+    monkeypatch.setattr(cluster_transactions, "SHARD_RESULTS_KEPT_S", 3_600)
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("instance_count", [1, 2])
+@pytest.mark.parametrize("rival", [UPDATE, DELETION], ids=["put", "delete"])
+def test_a_repeated_save_does_not_get_the_guard_of_a_later_one(tmp_path, rival, instance_count):
+    async def steps(cluster):
+        a, *_ = await pair(cluster, instance_count)
+        first_save = ([put_command("users/1", "first")], "?raft-request-id=repeated")
+        (result,) = (await save_all(a, *first_save))["Results"]
+        assert (await save(a, rival, result["@change-vector"])).status == 201
+        (result,) = (await save_all(a, *first_save))["Results"]
+        assert (await save(a, UPDATE, result["@change-vector"])).status == 409
 
     run(tmp_path, steps)
 

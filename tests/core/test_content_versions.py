@@ -98,10 +98,19 @@ def test_an_edit_does_not_conflict_with_a_merge(group: list[Instance]) -> None:
 
 def test_a_cluster_wide_transaction_wins_with_its_extensions(group: list[Instance]) -> None:
     a, b, _ = group
+    b.put("i", state="plain")
     a.cluster_put("i", 1, state="agreed")
     a.run(increment("i", "views"))
-    b.put("i", state="plain")
     assert agreed_state(group) == "agreed"
+
+
+def test_a_change_of_extensions_does_not_let_a_cluster_wide_transaction_win_over_a_later_write(group) -> None:
+    a, b, _ = group
+    a.cluster_put("i", 1, state="agreed")
+    b.put("i", state="plain")
+    a.run(increment("i", "views"))
+    meet(*group)
+    assert [len(instance.versions("i")) for instance in group] == [2] * len(group)
 
 
 def test_a_late_change_does_not_bring_a_purged_document_back(group: list[Instance]) -> None:

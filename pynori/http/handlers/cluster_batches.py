@@ -54,17 +54,30 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     opened, is_long = request.open_database(), is_long_request(request)
     proposal = await admit(request, commands)
     agreement = Agreement(request.server, opened, is_long)
-
-    async def commit() -> int:
+    if opened.shard.instance is None:
+        index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+        await agreement.end_holds(index)
+    else:
         index = await agree(request, proposal, agreement)
-        if opened.shard.instance is not None:
-            # Each shard ends its hold when it has applied its part. A batch that waits there may block another part.
-            await agreement.end_holds(index)
-        return index
-
-    index, applied = await apply_here(opened, commit(), proposal.documents)
-    await agreement.end_holds(index)
+        applied = await _finish_on_shards(opened, agreement, index, proposal.documents)
     return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+async def _finish_on_shards(
+    opened: OpenDatabase, agreement: Agreement, index: int, documents: list[dict[str, Any]]
+) -> list[CommandResult | Seen]:
+    """Fetch the results of a committed transaction and end its holds, both at once.
+
+    Neither may wait for another shard. A shard keeps results only briefly, and a batch that waits for the hold on one
+    shard may keep another from applying its part.
+    """
+
+    async def end_holds() -> list[CommandResult | Seen]:
+        await agreement.end_holds(index)
+        return []
+
+    results, _ = await together([_results_of_sharded(opened, index, documents, is_checked=False), end_holds()])
+    return results
 
 
 def is_long_request(request: Request) -> bool:
@@ -158,9 +171,15 @@ async def apply_here(
             applied = await _earlier_results(opened, index, documents, is_checked)
         return index, applied
     index = await agreement
+    return index, await _results_of_sharded(opened, index, documents, is_checked)
+
+
+async def _results_of_sharded(
+    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
+) -> list[CommandResult | Seen]:
     if opened.shard.instance is None:  # its conversion was cancelled meanwhile
-        return index, await results_here(opened, index, documents, is_checked)
-    return index, await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
+        return await results_here(opened, index, documents, is_checked)
+    return await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
 
 
 async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
@@ -191,7 +210,7 @@ async def _earlier_results(
     is_long = len(documents) > GIL_STEP_ITEMS
     if is_checked:
         return await gil.run(is_long, partial(opened.transactions.recall_checked, index, documents))
-    return await gil.run(is_long, partial(opened.transactions.seen, documents))
+    return await gil.run(is_long, partial(opened.transactions.seen, index, documents))
 
 
 async def results_here(

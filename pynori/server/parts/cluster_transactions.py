@@ -153,15 +153,24 @@ class ClusterTransactions(Part):
         await self._wait_until_applied(index)
         return self._results.pop(index, [])
 
-    def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
-        """Return results for a transaction that was applied earlier, made from the documents' current versions."""
+    def seen(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+        """Return results for the transaction at a raft index, made from the documents' current versions."""
         vectors = self._present([each["id"] for each in documents])
-        return [self._seen(document["id"], document["document"] is None, vectors) for document in documents]
+        return [self._seen(index, document["id"], document["document"] is None, vectors) for document in documents]
 
-    def _seen(self, id: str, is_delete: bool, vectors: dict[str, str]) -> Seen:
-        """Describe a stored document. One in conflict gets no vector, which a client could use to overwrite it."""
-        is_in_conflict = self._database.conflict_count and self._database.conflicts(id)
-        return Seen(id, is_delete, "" if is_in_conflict else vectors[id])
+    def _seen(self, index: int, id: str, is_delete: bool, vectors: dict[str, str]) -> Seen:
+        """Describe a stored document, but never with a vector that lets a session overwrite what it has not read.
+
+        One in conflict gets no vector. If another transaction has written or deleted it since the one at raft index
+        `index`, it gets only the guard that the latter had set, which the cluster no longer accepts.
+        """
+        if self._database.conflict_count and self._database.conflicts(id):
+            return Seen(id, is_delete, "")
+        vector = vectors[id]
+        is_gone = not vector and not is_delete
+        if is_gone or guard_index(vector, self.id) > index:
+            vector = f"TRXN:{index}-{self.id}"
+        return Seen(id, is_delete, vector)
 
     @with_our_errors
     def recall_checked(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
@@ -513,7 +522,8 @@ class ClusterTransactions(Part):
         expected = {key(id): vector for id, vector in vectors.items()}
         for number, command in enumerate(transaction.commands, transaction.first):
             if counted(vectors.get(command.id, ""), group) >= number:
-                seen[number - transaction.first] = self._seen(command.id, command.document is None, vectors)
+                is_delete = command.document is None
+                seen[number - transaction.first] = self._seen(transaction.index, command.id, is_delete, vectors)
                 continue
             vector = self._vector_of(transaction, number)
             agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
