@@ -359,12 +359,13 @@ def test_the_number_of_an_earlier_group_does_not_outrank_a_checked_write(tmp_pat
         await converge(nodes)
         assert await database(a).tombstones.purge() == 1
         pause(b)
-        await a.state.transactions.propose("db", [], [session_write(author)], guarded=False)
+        command = {"Type": "PUT", "Document": {"by": author, **USERS}} if author else {"Type": "DELETE"}
+        session = {"Commands": [command | {"Id": "users/1"}], "TransactionMode": "ClusterWide"}
+        path = "/databases/db/bulk_docs?disableAtomicDocumentWrites=true"
+        await Api(a.server, a.listener).json("POST", path, session, 201)
         await write_at(a, lambda db: db.collection("Users").put({"by": "checked"}, id="users/1"))
         await converge(nodes)
-        for node in nodes:
-            authors = authors_of(node, "users/1")
-            assert authors == ["checked"] if author else "checked" in authors
+        assert [authors_of(node, "users/1") for node in nodes] == [["checked"]] * 2
 
     run(tmp_path, steps)
 

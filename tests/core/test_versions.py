@@ -299,16 +299,19 @@ def test_of_two_sessions_that_are_each_ahead_in_one_group_the_later_wins(instanc
     assert a.get("x")["by"] == b.get("x")["by"] == ("first" if is_first_later else "second")
 
 
-@pytest.mark.parametrize("is_later", [False, True])
-def test_a_session_does_not_win_over_a_later_one_of_another_database(instances, is_later) -> None:
+@pytest.mark.parametrize("last_write", ["none", "put", "delete"])
+def test_a_session_of_a_replica_is_not_replaced_by_a_higher_number_of_its_source(instances, last_write) -> None:
+    """It wins over the earlier session of the source, and is in conflict with a later ordinary write on top of that."""
     source, replica, _ = instances
     ticks = 639_000_000_000_000_000
     write_at_time(source, "source", ticks, f"RAFT:2-{'Q' * 21}A")
-    write_at_time(replica, "replica", ticks + (1 if is_later else -1), f"RAFT:1-{'Q' * 21}A, RAFT:1-{'R' * 21}A")
+    write_at_time(replica, "replica", ticks + 1, f"RAFT:1-{'Q' * 21}A, RAFT:1-{'R' * 21}A")
+    if last_write != "none":
+        write_at_time(source, "ordinary" if last_write == "put" else None, ticks + 2)
     meet(source, replica)
     for instance in (source, replica):
-        assert len(instance.versions("x")) == (2 if is_later else 0)
-        assert is_later or instance.get("x")["by"] == "source"
+        assert len(instance.versions("x")) == (0 if last_write == "none" else 2)
+        assert last_write != "none" or instance.get("x")["by"] == "replica"
 
 
 def test_hilo_documents_keep_the_higher_number(instances: list[Instance]) -> None:

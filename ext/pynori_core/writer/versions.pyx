@@ -254,44 +254,40 @@ cdef uint64_t number_in_group(const VectorEntry* entries, int count, const Vecto
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """Prefer the version that has seen more cluster-wide writes, then one written on top of one. Else NULL.
 
-    The groups that both name count first. If each version is ahead in some group, only a write with precedence and the
-    later timestamp wins.
+    Numbers decide only if one version has seen every cluster-wide write that the other has. If each is ahead in some
+    group, only a write with precedence and the later timestamp wins.
 
     Precedence does not reach into the future. An instance that lags accepts writes after the cluster-wide one has been
-    acknowledged, so an ordinary write with a later timestamp never loses to it. Nor does a later cluster-wide write of
-    another group.
+    acknowledged, so an ordinary write with a later timestamp never loses to it.
 
     A purge forgets the cluster entries of a tombstone, so a document without them may have been created after it. A
     deletion therefore wins over a document only by a higher number of one group, or by precedence and a later time.
     """
     cdef Version* left = settled.winner
     cdef const ContentVersion* content = &settled.content
-    cdef bint left_wins = is_ahead(content.vector, content.count, right.content_vector, right.content_count, True)
-    cdef bint right_wins = is_ahead(right.content_vector, right.content_count, content.vector, content.count, True)
-    cdef bint is_by_number = left_wins != right_wins
-    cdef bint left_is_ahead = is_ahead(content.vector, content.count, right.content_vector, right.content_count, False)
-    cdef bint right_is_ahead = is_ahead(right.content_vector, right.content_count, content.vector, content.count, False)
-    cdef bint is_each_ahead = left_is_ahead and right_is_ahead
-    if not left_is_ahead and not right_is_ahead:
-        left_wins = content.header.flags == 0
-        right_wins = right.content.flags == 0
-    elif not is_each_ahead:
-        left_wins = left_is_ahead
-        right_wins = right_is_ahead
-    elif not is_by_number:
+    cdef bint left_wins = is_ahead(content.vector, content.count, right.content_vector, right.content_count, False)
+    cdef bint right_wins = is_ahead(right.content_vector, right.content_count, content.vector, content.count, False)
+    if left_wins and right_wins:
         left_wins = content.header.flags != 0 and content.header.last_modified > right.content.last_modified
         right_wins = right.content.flags != 0 and right.content.last_modified > content.header.last_modified
+    elif not left_wins and not right_wins:
+        left_wins = content.header.flags == 0
+        right_wins = right.content.flags == 0
     if left_wins == right_wins:
         return NULL
     cdef Version* winner = left if left_wins else right
     cdef Version* loser = right if left_wins else left
-    cdef ContentHeader winning = settled.content.header if left_wins else right.content
-    cdef ContentHeader losing = right.content if left_wins else settled.content.header
-    if losing.last_modified > winning.last_modified and (not losing.flags or is_each_ahead):
+    cdef ContentHeader winning = content.header if left_wins else right.content
+    cdef ContentHeader losing = right.content if left_wins else content.header
+    if not losing.flags and losing.last_modified > winning.last_modified:
         return NULL
-    if is_by_number or winner.body_size or not loser.body_size:
+    if winner.body_size or not loser.body_size or (winning.flags and losing.last_modified < winning.last_modified):
         return winner
-    return winner if winning.flags and losing.last_modified < winning.last_modified else NULL
+    if left_wins and is_ahead(content.vector, content.count, right.content_vector, right.content_count, True):
+        return left
+    if right_wins and is_ahead(right.content_vector, right.content_count, content.vector, content.count, True):
+        return right
+    return NULL
 
 
 cdef bint follows_tombstone(Writer* writer, const Version* arriving, const Version* here) noexcept nogil:
