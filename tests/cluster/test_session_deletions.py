@@ -166,6 +166,41 @@ def test_a_guard_that_was_deleted_does_not_match_a_document_from_after_the_purge
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("command", [UPDATE, DELETION], ids=["put", "delete"])
+def test_a_guard_that_an_ordinary_deletion_has_left_does_not_refuse_the_current_version(tmp_path, command):
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        assert (await save(a, UPDATE, None)).status == 201
+        await database(a).delete("users/1")
+        for node in nodes:
+            await purge_at(node, nodes)
+        version = await put(a, "users/1", by="later", **USERS)
+        assert "TRXN" not in version
+        assert (await save(a, command, version)).status == 201
+        for node in (a, b):
+            assert (await save(node, UPDATE, version)).status == 409
+        await converge(nodes)
+        assert [authors_of(node, "users/1") for node in nodes] == [["session"] if command is UPDATE else []] * 2
+
+    run(tmp_path, steps)
+
+
+def test_of_two_sessions_that_loaded_a_version_without_a_guard_one_wins(tmp_path):
+    async def steps(cluster):
+        nodes = await create_database(cluster)
+        for _ in range(10):
+            version = await put(nodes[0], "users/1", by="first", **USERS)
+            await converge(nodes)
+            responses = await asyncio.gather(*(save(node, UPDATE, version) for node in nodes * 2))
+            assert sorted(response.status for response in responses) == [201, 409, 409, 409]
+            await apply_transactions(nodes)
+            await database(nodes[0]).delete("users/1")
+            for node in nodes:
+                await purge_at(node, nodes)
+
+    run(tmp_path, steps)
+
+
 @pytest.mark.parametrize("is_update", [False, True], ids=["created", "updated"])
 @pytest.mark.parametrize(("is_at_author", "is_loaded"), [(True, True), (False, True), (True, False)])
 def test_a_deleted_version_that_arrives_late_makes_no_conflict(tmp_path, is_at_author, is_loaded, is_update):

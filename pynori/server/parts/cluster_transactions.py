@@ -197,11 +197,11 @@ class ClusterTransactions(Part):
         applied here is left out: its document only seems to be missing. Any thread may call this.
         """
         applied = self._applied  # This must be read before the documents are.
-        values, guards = self._state.compare_exchange, {}
+        guards = {}
         for id in ids:
             with contextlib.suppress(CompareExchangeKeyTooBig, DocumentConflict, UnicodeEncodeError):
-                guard = values.get(self._name, GUARD_PREFIX + id)
-                if guard is None or (guard.index > applied and not values.restored_guard(self._name, id)):
+                guard = self._state.compare_exchange.get(self._name, GUARD_PREFIX + id)
+                if guard is None or (guard.index > applied and self._is_kept(guard.index)):
                     continue
                 if self._database.head(id) is None:
                     guards[GUARD_PREFIX + id] = {
@@ -211,6 +211,13 @@ class ClusterTransactions(Part):
                         "ChangeVector": f"TRXN:{guard.index}-{self._topology.transactions_id}",
                     }
         return guards
+
+    def _is_kept(self, index: int) -> bool:
+        """Return whether the cluster's state has a transaction of this group at a raft index.
+
+        If not, all instances have its documents. A guard may also stem from a restore, or from a replaced shard.
+        """
+        return any(kept.index == index for kept in self._state.transactions.oldest(self._name, 1, index - 1))
 
     def has_guard(self, id: str) -> bool:
         """Return whether a document has a guard, as far as this node knows. Any thread may call this."""
