@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 from contextlib import closing
 
 import pytest
@@ -166,37 +167,19 @@ def test_a_guard_that_was_deleted_does_not_match_a_document_from_after_the_purge
     run(tmp_path, steps)
 
 
-@pytest.mark.parametrize("command", [UPDATE, DELETION], ids=["put", "delete"])
-def test_a_guard_that_an_ordinary_deletion_has_left_does_not_refuse_the_current_version(tmp_path, command):
+def test_a_guard_that_has_outlasted_its_tombstone_can_be_deleted(tmp_path):
     async def steps(cluster):
-        nodes = a, b = await create_database(cluster)
+        nodes = a, _ = await create_database(cluster)
         assert (await save(a, UPDATE, None)).status == 201
         await database(a).delete("users/1")
         for node in nodes:
             await purge_at(node, nodes)
         version = await put(a, "users/1", by="later", **USERS)
-        assert "TRXN" not in version
-        assert (await save(a, command, version)).status == 201
-        for node in (a, b):
-            assert (await save(node, UPDATE, version)).status == 409
-        await converge(nodes)
-        assert [authors_of(node, "users/1") for node in nodes] == [["session"] if command is UPDATE else []] * 2
-
-    run(tmp_path, steps)
-
-
-def test_of_two_sessions_that_loaded_a_version_without_a_guard_one_wins(tmp_path):
-    async def steps(cluster):
-        nodes = await create_database(cluster)
-        for _ in range(10):
-            version = await put(nodes[0], "users/1", by="first", **USERS)
-            await converge(nodes)
-            responses = await asyncio.gather(*(save(node, UPDATE, version) for node in nodes * 2))
-            assert sorted(response.status for response in responses) == [201, 409, 409, 409]
-            await apply_transactions(nodes)
-            await database(nodes[0]).delete("users/1")
-            for node in nodes:
-                await purge_at(node, nodes)
+        refusal = await save(a, UPDATE, version)
+        (violation,) = json.loads(refusal.body)["ConcurrencyViolations"]
+        path = f"/databases/db/cmpxchg?key=rvn-atomic/users/1&index={violation['Actual']}"
+        assert (await Api(a.server, a.listener).json("DELETE", path))["Successful"]
+        assert (await save(a, UPDATE, version)).status == 201
 
     run(tmp_path, steps)
 
@@ -328,5 +311,38 @@ def test_a_document_replaces_the_tombstone_of_an_instance_that_had_found_nothing
         await put(a, "users/1", by="again", **USERS)
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [["again"]] * 2
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("has_version", [False, True])
+def test_an_old_copy_that_lacks_a_session_s_write_does_not_let_another_replace_it(tmp_path, has_version):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "C"]}}, 2)
+        await until(lambda: is_linked(a, 1) and is_linked(c, 1))
+        version = await put(a, "users/1", by="first", **USERS) if has_version else None
+        await converge([a, c])
+        await c.stop()
+        old_copy = shutil.copytree(c.directory, cluster.directory / "old")
+        await c.start()
+        await until(lambda: is_linked(c, 1))
+        pause(c)
+        assert (await save(a, UPDATE, version)).status == 201
+        await apply_transactions([a, c])
+        for node in (a, c):
+            await node.state.transactions.applied("db", node.state.raft_index)
+        await c.stop()
+        shutil.rmtree(c.directory)
+        old_copy.rename(c.directory)
+        a.server.databases.find("db").replication._pause_links = lambda: pause(a)  # also those that it opens later
+        pause(a)
+        await c.start()
+        await until(lambda: c.server.databases.look_up("db")[0] and c.state.raft_index >= a.state.raft_index)
+        assert not c.server.databases.find("db").transactions.orphaned_guards(["users/1"])
+        stale = {"Type": "PUT", "Document": {"by": "stale", **USERS}}
+        assert (await save(c, stale, version)).status in (409, 503)
+        await apply_transactions([a])
+        assert authors_of(a, "users/1") == ["session"]
 
     run(tmp_path, steps)

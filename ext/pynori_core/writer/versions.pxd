@@ -12,8 +12,9 @@ is in conflict:
 - a deletion by expiration gives way to any other write, which may have renewed the document;
 - a tombstone gives way to a version whose author has received and purged it (`follows_tombstone`);
 - of one that a cluster-wide transaction wrote with precedence and another one, that stays which has seen more of those
-  transactions, group by group. But an ordinary write with a later timestamp never loses to it, and a deletion wins over
-  a document only by a higher number of the same group, or with precedence and a later timestamp;
+  transactions, group by group. If each is ahead in some group, the later one stays if it has precedence. An ordinary
+  write with a later timestamp never loses, and a deletion wins over a document only by a higher number of the same
+  group, or with precedence and a later timestamp;
 - of two documents that count how many numbers were given ("Raven/Hilo/"), the one that counts higher stays;
 - of two deletions, and of two documents with the same content, the greater one stays.
 

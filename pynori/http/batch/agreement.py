@@ -203,14 +203,14 @@ class Agreement:
     def _divide_session(self, proposal: Proposal, is_guarded: bool) -> list[tuple[Shard | None, SessionShare]]:
         """Return what each group has to check for a session. A group that has nothing to check is left out."""
         documents = proposal.documents
+        loaded = proposal.unguarded if is_guarded else {}
         session_shares = []
         for share in self._divide([document["id"] for document in documents]):
             own_documents = [documents[position] for position in share.positions]
+            unguarded = {id: loaded[id] for document in own_documents if (id := document["id"]) in loaded}
             writes = _writes_of(own_documents) if self._has_copies(share.shard) else {}
-            unguarded = _select(proposal.unguarded, own_documents) if is_guarded else {}
-            mismatched = _select(proposal.mismatched, own_documents)
-            if writes or unguarded or mismatched:
-                session_shares.append((share.shard, SessionShare(writes, unguarded, mismatched, is_guarded)))
+            if unguarded or writes:
+                session_shares.append((share.shard, SessionShare(writes, unguarded, is_guarded)))
         return session_shares
 
     async def _check_session(self, shard: Shard | None, share: SessionShare, takes_hold: bool) -> Basis:
@@ -223,7 +223,7 @@ class Agreement:
             check = msgspec.convert(sent_check, Check)
         if hold_id:
             self._holders.append(holder)
-        return self._basis(holder, check, [*share.unguarded, *share.mismatched], has_precedence=True)
+        return self._basis(holder, check, list(share.unguarded), has_precedence=True)
 
     def _divide(self, ids: Sequence[str]) -> list[_Share]:
         """Return the share of each group, in the order of the shards' numbers."""
@@ -245,10 +245,6 @@ class Agreement:
         if instance is None:
             return Basis(self._opened.name, self._opened.group_id, self._server.state.node_tag, *findings)
         return Basis(instance.name, instance.group_id, instance.node, *findings)
-
-
-def _select(vectors: dict[str, str], documents: Sequence[dict[str, Any]]) -> dict[str, str]:
-    return {id: vectors[id] for document in documents if (id := document["id"]) in vectors}
 
 
 def _writes_of(documents: Sequence[dict[str, Any]]) -> Writes:

@@ -37,7 +37,6 @@ class Proposal:
         self.documents: list[dict[str, Any]] = []
         self.unguarded: dict[str, str] = {}  # the change vectors of those that the client has read without a guard
         self._guarded: dict[str, str] = {}  # and of those that it has read with one
-        self.mismatched: dict[str, str] = {}  # and of those whose guards differ from what the client has read
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
         self._rand = rand
@@ -81,26 +80,23 @@ class Proposal:
         loaded[id] = vector
         return index
 
-    def correct_guards(self, violations: Sequence[Mapping[str, Any]]) -> bool:
-        """Leave it to an instance to check documents whose guards say nothing about the versions that were loaded.
+    def drop_missing_guards(self, violations: Sequence[Mapping[str, Any]]) -> bool:
+        """Treat the documents whose guards do not exist as unguarded, and return whether no other violation remains.
 
-        Returns whether no other violation remains. A change vector can name a guard that is gone, because an ordinary
-        write inherits the entries of a tombstone. It can also lack a guard that an ordinary deletion has left, if the
-        document was created again after the tombstone's purge.
+        A change vector can name a guard that is gone, because an ordinary write inherits the entries of a tombstone.
         """
-        if not violations or not all(map(self._may_be_outdated, violations)):
+        missing = {each["Id"] for each in violations if self._is_of_missing_guard(each)}
+        if not missing or not all(map(self._is_of_missing_guard, violations)):
             return False
-        actual_guards = {violation["Id"]: violation["Actual"] for violation in violations}
-        for id, guard in actual_guards.items():
-            self.mismatched[id] = self.unguarded.pop(id) if guard else self._guarded.pop(id)
+        for id in missing:
+            self.unguarded[id] = self._guarded.pop(id)
         for write in self.documents:
-            if write["id"] in actual_guards and write["guard"] is not None:
-                write["guard"] = actual_guards[write["id"]]
+            if write["id"] in missing and write["guard"]:
+                write["guard"] = 0
         return True
 
-    def _may_be_outdated(self, violation: Mapping[str, Any]) -> bool:
-        loaded = self.unguarded if violation["Actual"] else self._guarded
-        return violation["Type"] == "Document" and violation["Id"] in loaded
+    def _is_of_missing_guard(self, violation: Mapping[str, Any]) -> bool:
+        return violation["Type"] == "Document" and not violation["Actual"] and violation["Id"] in self._guarded
 
 
 def check_id(id: str) -> None:

@@ -11,6 +11,8 @@ the revision of a resolved conflict. A later one is in conflict with it.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 
 from pynori import limits
@@ -20,7 +22,7 @@ from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.holds import Check
-from pynori.server.parts.loaded_versions import find_changed, find_outdated
+from pynori.server.parts.loaded_versions import find_outdated
 
 
 class SessionShare(msgspec.Struct, frozen=True, array_like=True):
@@ -28,22 +30,18 @@ class SessionShare(msgspec.Struct, frozen=True, array_like=True):
 
     writes: Writes  # empty if the group has no other instance
     unguarded: dict[str, str]  # by id, the change vector with which the client has read a document without a guard
-    mismatched: dict[str, str]  # the same for a document whose guard differs from that vector
     is_guarded: bool  # whether the transaction checks and writes guards
 
 
 async def check_session(opened: OpenDatabase, hold_id: str, share: SessionShare) -> Check:
     """Check a share. Unless `hold_id` is empty, its documents are held under that id if the check succeeds.
 
-    Raises: ClusterTransactionConcurrency if another transaction has written a document since its load.
+    Raises: ClusterTransactionConcurrency if another transaction has written one of the unguarded documents.
     """
     if hold_id:
         await opened.holds.take_for_session(hold_id, share.writes)
     try:
-        if share.unguarded or share.mismatched:
-            since = await _refuse_outdated(opened, share)
-        else:
-            since = opened.transactions.applied_index
+        since = await _refuse_deleted(opened, share.unguarded) if share.unguarded else opened.transactions.applied_index
         return Check(since, await _read_versions(opened, share) if share.writes else None)
     except BaseException:
         opened.holds.release(hold_id)
@@ -59,19 +57,17 @@ async def _read_versions(opened: OpenDatabase, share: SessionShare) -> CheckedVe
         return CheckedVersions("", {}, {})
 
 
-async def _refuse_outdated(opened: OpenDatabase, share: SessionShare) -> int:
-    """Return a raft index as of which no transaction has changed the documents that their guards cannot vouch for."""
+async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
+    """Return a raft index as of which no transaction has deleted one of the documents."""
     since = await opened.holds.catch_up(0)
     transactions = opened.transactions
     applied_vector = transactions.applied_vector
 
     def find_deleted() -> list[str]:
-        outdated = find_outdated(opened.database, share.unguarded, applied_vector)
-        without_guard = [id for id in outdated if not transactions.has_guard(id)]  # The cluster refuses the others.
-        return without_guard + find_changed(opened.database, share.mismatched)
+        outdated = find_outdated(opened.database, seen, applied_vector, transactions.id)
+        return [id for id in outdated if not transactions.has_guard(id)]  # The cluster refuses the others.
 
-    is_long = len(share.unguarded) + len(share.mismatched) > limits.GIL_STEP_ITEMS
-    deleted = await gil.run(is_long, find_deleted)
+    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, find_deleted)
     if deleted:
         raise ClusterTransactionConcurrency(
             "Failed to execute cluster transaction due to the following issues: "

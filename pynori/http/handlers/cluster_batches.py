@@ -121,7 +121,7 @@ async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> i
     try:
         return await _agree_under_guards(request, proposal, agreement)
     except ClusterTransactionConcurrency as refusal:
-        if proposal.correct_guards(refusal.violations) and await is_supported(request.server.state):
+        if proposal.drop_missing_guards(refusal.violations) and await is_supported(request.server.state):
             with suppress(ClusterTransactionConcurrency):  # The first refusal names the guards that the client saw.
                 return await _agree_under_guards(request, proposal, agreement)
         raise
@@ -132,8 +132,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")
     has_rules = request.open_database().unique.apply_to(proposal.trial)
-    has_loaded_versions = is_guarded and (proposal.unguarded or proposal.mismatched)
-    needs_check = has_rules or has_loaded_versions or (proposal.documents and agreement.is_replicated)
+    needs_check = has_rules or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
     if not (needs_check and await is_supported(state)):
         if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
             await try_batch(request.open_database().database, proposal.trial)

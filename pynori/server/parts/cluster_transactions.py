@@ -93,6 +93,12 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
+        self._idle_until = 0  # The group had no transaction up to this raft index. Older guards are of replaced shards.
+        self._note_if_idle()
+
+    def _note_if_idle(self) -> None:
+        if self._state.records.has(self._name) and not self._state.transactions.command_count(self._name):
+            self._idle_until = self._state.raft_index
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
@@ -196,12 +202,12 @@ class ClusterTransactions(Part):
         A session needs such a guard's index to create the document again. The guard of a transaction that is not yet
         applied here is left out: its document only seems to be missing. Any thread may call this.
         """
-        applied = self._applied  # This must be read before the documents are.
-        guards = {}
+        applied = max(self._applied, self._idle_until)  # This must be read before the documents are.
+        values, guards = self._state.compare_exchange, {}
         for id in ids:
             with contextlib.suppress(CompareExchangeKeyTooBig, DocumentConflict, UnicodeEncodeError):
-                guard = self._state.compare_exchange.get(self._name, GUARD_PREFIX + id)
-                if guard is None or (guard.index > applied and self._is_kept(guard.index)):
+                guard = values.get(self._name, GUARD_PREFIX + id)
+                if guard is None or (guard.index > applied and not values.restored_guard(self._name, id)):
                     continue
                 if self._database.head(id) is None:
                     guards[GUARD_PREFIX + id] = {
@@ -211,13 +217,6 @@ class ClusterTransactions(Part):
                         "ChangeVector": f"TRXN:{guard.index}-{self._topology.transactions_id}",
                     }
         return guards
-
-    def _is_kept(self, index: int) -> bool:
-        """Return whether the cluster's state has a transaction of this group at a raft index.
-
-        If not, all instances have its documents. A guard may also stem from a restore, or from a replaced shard.
-        """
-        return any(kept.index == index for kept in self._state.transactions.oldest(self._name, 1, index - 1))
 
     def has_guard(self, id: str) -> bool:
         """Return whether a document has a guard, as far as this node knows. Any thread may call this."""
@@ -325,6 +324,7 @@ class ClusterTransactions(Part):
         """Apply the next transactions with the ids and instances of this record."""
         self._record = record
         self._topology = Topology.of_record(record)
+        self._note_if_idle()
 
     def remember(self) -> int:
         return self._reported

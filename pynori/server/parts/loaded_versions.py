@@ -10,9 +10,9 @@ instance that lacked the document leaves it out. A deletion that finds nothing i
 The converse does not hold. A document can take the entry from an older tombstone that another instance has kept. A
 session that loaded it before that is refused needlessly, and succeeds when it has loaded it again.
 
-A loaded version may also disagree with the guard. Either a transaction has changed the document since the load, or an
-ordinary write has created it on top of a tombstone, or after its purge. Only the second leaves the stored version as it
-was loaded, so any other version is refused (`find_changed`).
+A loaded version may name a guard that is gone. Either a deletion has removed the guard since the load, or an ordinary
+write had taken the entry from a tombstone. Only the second leaves the stored version as it was loaded, so any other
+version is refused.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from contextlib import closing
 
 from pynori_core.documents import StreamItem, Version, merge_vectors
 
-from pynori.cluster.model.compare_exchange import has_later_transaction
+from pynori.cluster.model.compare_exchange import guard_index, has_later_transaction
 from pynori.documents.database import Database
 from pynori.documents.wire import counts_of, covers
 from pynori.errors import with_our_errors
 
 
 @with_our_errors
-def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: str) -> list[str]:
+def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: str, transactions_id: str) -> list[str]:
     """Return the ids in `seen` whose loaded versions a cluster-wide transaction has replaced or deleted.
 
     `seen` maps the ids to the change vectors with which a client has read the documents. `applied_vector` covers the
@@ -40,7 +40,9 @@ def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: s
     with closing(database.snapshot()) as snapshot:
         for id, seen_vector in seen.items():
             newest = snapshot.newest(id)
-            if newest is None:  # its tombstone is purged, or it has not arrived yet
+            if guard_index(seen_vector, transactions_id):
+                is_outdated = not _is_unchanged(newest, seen_vector)
+            elif newest is None:  # its tombstone is purged, or it has not arrived yet
                 counts = counts_of(seen_vector)
                 is_outdated = bool(counts) and covers(present, counts)
             else:
@@ -49,13 +51,6 @@ def find_outdated(database: Database, seen: Mapping[str, str], applied_vector: s
             if is_outdated:
                 outdated.append(id)
     return outdated
-
-
-@with_our_errors
-def find_changed(database: Database, seen: Mapping[str, str]) -> list[str]:
-    """Return the ids in `seen` whose stored versions are not the loaded ones. Any thread may call this."""
-    with closing(database.snapshot()) as snapshot:
-        return [id for id, seen_vector in seen.items() if not _is_unchanged(snapshot.newest(id), seen_vector)]
 
 
 def _is_unchanged(newest: StreamItem | None, seen_vector: str) -> bool:
