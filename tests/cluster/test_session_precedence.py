@@ -374,21 +374,6 @@ def test_a_shard_ends_its_hold_while_another_has_yet_to_apply_the_session(tmp_pa
     run(tmp_path, steps)
 
 
-def test_a_load_includes_a_guard_from_before_a_resharding(tmp_path):
-    async def steps(cluster):
-        (a,) = await pair(cluster, 1)
-        api = Api(a.server, a.listener)
-        assert (await save(a, UPDATE, None)).status == 201
-        await database(a).delete("users/1")
-        await api.call("POST", "/admin/resharding/divide?name=db&shards=2")
-        await until(lambda: a.state.sharded.get("db") and len(a.state.sharded.get("db").shards) == 2)
-        response = await api.call("GET", "/databases/db/docs?id=users/1&txMode=ClusterWide")
-        (guard,) = json.loads(response.body)["CompareExchangeValueIncludes"].values()
-        assert (await save(a, UPDATE, guard["ChangeVector"])).status == 201
-
-    run(tmp_path, steps)
-
-
 def test_the_results_of_a_shard_are_fetched_while_another_lags(tmp_path, monkeypatch):
     async def steps(cluster):
         a, b, c = await cluster.of(3)

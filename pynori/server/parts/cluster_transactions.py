@@ -93,12 +93,6 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
-        self._idle_until = 0  # The group had no transaction up to this raft index. Older guards are of replaced shards.
-        self._note_if_idle()
-
-    def _note_if_idle(self) -> None:
-        if self._state.records.has(self._name) and not self._state.transactions.command_count(self._name):
-            self._idle_until = self._state.raft_index
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
@@ -202,7 +196,7 @@ class ClusterTransactions(Part):
         A session needs such a guard's index to create the document again. The guard of a transaction that is not yet
         applied here is left out: its document only seems to be missing. Any thread may call this.
         """
-        applied = max(self._applied, self._idle_until)  # This must be read before the documents are.
+        applied = self._applied  # This must be read before the documents are.
         values, guards = self._state.compare_exchange, {}
         for id in ids:
             with contextlib.suppress(CompareExchangeKeyTooBig, DocumentConflict, UnicodeEncodeError):
@@ -324,7 +318,6 @@ class ClusterTransactions(Part):
         """Apply the next transactions with the ids and instances of this record."""
         self._record = record
         self._topology = Topology.of_record(record)
-        self._note_if_idle()
 
     def remember(self) -> int:
         return self._reported
