@@ -8,6 +8,13 @@ from tests.studio.conftest import check_accessibility, click, press, visit
 from tests.system.scenarios.scenario import Scenario
 
 SHOP = "Shop1"
+# Only microtasks run between the click and the return, so the browser cannot deliver another event meanwhile.
+IS_PAGE_KEPT_AFTER_CLICK = """async link => {
+    const heading = document.querySelector("main h1");
+    link.click();
+    for (let turn = 0; turn < 10; turn++) await undefined;
+    return heading.isConnected;
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +49,14 @@ def test_collections_are_filtered_pinned_and_kept_in_view(page: Page, url: str) 
     check_accessibility(page, "many-collections")
     page.get_by_label("Filter the collections").press("Enter")
     expect(main(page).get_by_role("heading", level=1)).to_have_text("Kind29")
+
+
+def test_the_old_page_takes_no_input_after_a_link_was_followed(page: Page, url: str) -> None:
+    visit(page, url, "databases/documents", database=SHOP, collection="Kind250")
+    heading = main(page).get_by_role("heading", level=1)
+    expect(heading).to_have_text("Kind250")
+    assert not page.get_by_role("link", name="Indexes").evaluate(IS_PAGE_KEPT_AFTER_CLICK)
+    expect(heading).to_have_text("Indexes")
 
 
 def test_the_menu_has_groups_that_fold(page: Page, url: str) -> None:

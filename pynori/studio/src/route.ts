@@ -15,6 +15,13 @@ function read(): { page: Page; given: Arguments } {
 
 /** The current page, and in `given` the arguments of its URL. A component that reads it follows its changes. */
 export const route = signal(read());
+/** The address that `route` was read from. */
+let shownAddress = location.href;
+
+function showAddress(): void {
+  shownAddress = location.href;
+  route.value = read();
+}
 
 /** Tells whether going to the address in the browser would remove an editor that has unsaved work. */
 function wouldLoseWork(): boolean {
@@ -24,11 +31,20 @@ function wouldLoseWork(): boolean {
   return isLostByChanging(names.filter((name) => given[name] !== route.value.given[name]));
 }
 
+/** Tells whether the current page is the one that the address in the browser names. */
+const isAddressShown = () => JSON.stringify(read()) === JSON.stringify(route.value);
+
 addEventListener("beforeunload", (event) => hasUnsavedWork() && event.preventDefault());
-addEventListener("hashchange", (event) => {
-  if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
-  if (wouldLoseWork() && !confirmDiscarding()) history.pushState(null, "", event.oldURL);
-  else route.value = read();
+// Browsers fire `popstate` as the address changes, but `hashchange` in a later task. Following only that one would
+// leave the old page in place to take clicks and keys that are meant for the new one.
+addEventListener("popstate", () => {
+  if (!isAddressShown() && !wouldLoseWork()) showAddress();
+});
+// The question waits for that task, because an editor that has just saved its work may still be registered until then.
+addEventListener("hashchange", () => {
+  if (isAddressShown()) return;
+  if (wouldLoseWork() && !confirmDiscarding()) history.pushState(null, "", shownAddress);
+  else showAddress();
 });
 
 /** Returns the address of a page. Empty arguments are left out. */
@@ -46,19 +62,19 @@ export const linkWith = (changed: Arguments) => link(route.value.page, { ...rout
 /** Navigates to an address. With unsaved changes, the `hashchange` listener decides whether the page changes. */
 export function go(address: string): void {
   location.hash = address;
-  if (!wouldLoseWork()) route.value = read();
+  if (!wouldLoseWork()) showAddress();
 }
 
 /** Navigates to an address without asking about unsaved changes. */
 export function leave(address: string): void {
   location.hash = address;
-  route.value = read();
+  showAddress();
 }
 
 /** Like `go`, without a new entry in the browser's history. */
 export function replace(address: string): void {
   history.replaceState(null, "", address);
-  route.value = read();
+  showAddress();
 }
 
 /** Returns the position of the first row and the page size from the URL, or their defaults. */
