@@ -32,7 +32,7 @@ from pynori.documents.number_search import OneShard
 from pynori.documents.numbers import has_prefix, last_taken
 from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import SHARD_ANSWERS, answer
-from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
+from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, UnknownOutcome, with_our_errors
 from pynori.letters import to_lower
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
@@ -162,10 +162,22 @@ class ShardInstance(ABC):
         if self._is_closed:
             work.close()
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
-        task = self._loop.create_task(work)
+        task = self._loop.create_task(self._run_until_closed(work))
         self._work.add(task)
         task.add_done_callback(self._forget_task)
         return asyncio.shield(task)
+
+    async def _run_until_closed(self, work: Coroutine[Any, Any, Result]) -> Result:
+        """Return the result of `work`. Raises UnknownOutcome if `close` cancels it, since its caller still waits."""
+        try:
+            return await work
+        except asyncio.CancelledError:
+            if not self._is_closed:
+                raise
+            raise UnknownOutcome(
+                f"{self.shard.title} was closed on node {self._own.node} during a write. "
+                "The write may or may not be stored."
+            ) from None
 
     def _forget_task(self, task: asyncio.Task[Any]) -> None:
         self._work.discard(task)

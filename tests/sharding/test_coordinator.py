@@ -122,6 +122,27 @@ def test_a_participant_keeps_its_part_while_the_coordinator_is_slow_to_decide(cl
     assert db.load(second) is not None
 
 
+def test_a_batch_that_a_closing_shard_gives_up_has_an_unknown_outcome(cluster):
+    db, (first, second) = create(cluster, "B", "C")
+    disabling = []
+
+    async def disable_and_hang(*_):
+        disabling.append(asyncio.create_task(cluster.nodes[B].server.databases.set_disabled(NAME, True)))
+        await asyncio.Event().wait()
+
+    with (
+        mock.patch.object(Coordinator, "_decide", disable_and_hang),
+        pytest.raises(Refused, match=r"UnknownOutcomeException.*may or may not be stored"),
+    ):
+        SimulatedDb(cluster, B).save(put(first, {}), put(second, {}))
+
+    db.server.ask("POST", "/admin/databases/enable", {"DatabaseNames": [NAME]})
+    cluster.wait(DELIVERIES_S)
+    advance_until(cluster, lambda: intent_count(cluster) == 0)
+    assert db.load(first) is None
+    assert db.load(second) is None
+
+
 def test_a_part_that_a_participant_refuses_keeps_the_coordinator_from_writing_its_own(cluster):
     db, (first, second) = create(cluster, "B", "C")
     db.store({second: {}})
