@@ -207,8 +207,8 @@ def test_a_deleted_version_that_arrives_late_makes_no_conflict(tmp_path, is_at_a
     run(tmp_path, steps)
 
 
-def foreign_vector(numbers):
-    return ", ".join(f"X:1-{number:021d}A" for number in numbers)
+def foreign_vector(numbers, etag=1):
+    return ", ".join(f"X:{etag}-{number:021d}A" for number in numbers)
 
 
 @pytest.mark.parametrize(("database_count", "document_count"), [(252, 1), (60, 192)])
@@ -225,6 +225,30 @@ def test_a_deletion_is_applied_in_a_database_with_a_long_vector(tmp_path, databa
         assert (await save(a, DELETION, None)).status == 201
         await converge(nodes)
         assert [authors_of(node, "users/1") for node in nodes] == [[]] * 2
+
+    run(tmp_path, steps)
+
+
+def test_an_instance_that_two_checked_versions_name_counts_once(tmp_path):
+    """The database's vector covers the version of the first document, but not that of the second."""
+
+    def write_both(db):
+        db.collection("Users").put_many([{"key": f"users/{number}", "by": "checked"} for number in (1, 2)], id="key")
+
+    async def steps(cluster):
+        nodes = a, _ = await create_database(cluster)
+        pause_all(nodes)
+        batch = database(a).batch()
+        for etag in (1, 2):
+            version = foreign_vector(range(200), etag)
+            batch.put(f"users/{etag}", json.dumps(USERS).encode(), source_change_vector=version)
+        await database(a).submit(batch)
+        batch = database(a).batch()
+        add_frame(batch, EMPTY_FRAME, foreign_vector(range(200)))
+        await database(a).apply_batch(batch)
+        await write_at(a, write_both)
+        await converge(nodes)
+        assert [authors_of(node, id) for node in nodes for id in ("users/1", "users/2")] == [["checked"]] * 4
 
     run(tmp_path, steps)
 

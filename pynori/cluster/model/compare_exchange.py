@@ -84,8 +84,9 @@ class CheckedVersions(msgspec.Struct, frozen=True):
 
 
 def fit_in_row(*vectors: str) -> bool:
-    """Return whether a cluster-wide write surely has room for all entries of some change vectors."""
-    return sum(vector.count(",") + 1 for vector in vectors if vector) <= VECTOR_ENTRIES_MAX
+    """Return whether a cluster-wide write has room for an entry of each instance that some change vectors name."""
+    instance_ids = {entry.rpartition("-")[2] for vector in vectors if vector for entry in vector.split(", ")}
+    return len(instance_ids) <= VECTOR_ENTRIES_MAX
 
 
 class Transaction(msgspec.Struct, frozen=True):
