@@ -108,7 +108,7 @@ class Agreement:
 
     async def hold(self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None) -> list[Basis]:
         """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
-        self._hold_id = self._server.rand.random_bytes(16).hex()
+        self._renew_hold_id()
         bases = []
         try:
             for share in await gil.run(self._is_long, partial(self._divide, ids)):
@@ -122,6 +122,10 @@ class Agreement:
             await self.end_holds(0)
             raise
         return bases
+
+    def _renew_hold_id(self) -> None:
+        """Give an attempt its own id, so that a late call of an earlier attempt cannot end its holds."""
+        self._hold_id = self._server.rand.random_bytes(16).hex()
 
     async def _hold_share(self, shard: Shard | None, trial: Trial) -> tuple[Instance | None, Check]:
         index = self._server.state.raft_index
@@ -197,7 +201,7 @@ class Agreement:
         return await self._propose_until_current(self._begin_without_trial, check_and_propose)
 
     async def _begin_without_trial(self) -> list[Basis]:
-        self._hold_id = self._server.rand.random_bytes(16).hex()
+        self._renew_hold_id()
         return []
 
     def _divide_session(self, proposal: Proposal, is_guarded: bool) -> list[tuple[Shard | None, SessionShare]]:

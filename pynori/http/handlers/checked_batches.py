@@ -33,7 +33,6 @@ from pynori.errors import (
     PynoriError,
     RequestIdExpired,
     ShardMoved,
-    TimeoutExpired,
     with_our_errors,
 )
 from pynori.http.batch.agreement import Agreement, MakeTrial, Trial, is_supported
@@ -203,13 +202,10 @@ class _CheckedBatch:
     async def _apply(self, agreement: Awaitable[int]) -> Outcome:
         try:
             outcome = await cluster_batches.apply_here(self._opened, agreement, self._documents, is_checked=True)
-        except PynoriError as error:
-            if not self._index:
-                raise
-            self._check_not_deleted()
-            if isinstance(error, TimeoutExpired):
-                raise
-            raise TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}") from error
+        except PynoriError:
+            if self._index:
+                self._check_not_deleted()
+            raise
         await self._agreement.end_holds(self._index)
         self._check_not_deleted()
         return outcome

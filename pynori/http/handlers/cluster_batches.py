@@ -55,7 +55,12 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     proposal = await admit(request, commands)
     agreement = Agreement(request.server, opened, is_long)
     if opened.shard.instance is None:
-        index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+        try:
+            index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+        except TimeoutExpired as error:
+            if not request.raft_request_id():
+                raise
+            raise RequestTimeout(error.message) from error  # The client gets its results from the next node.
         await agreement.end_holds(index)
     else:
         index = await agree(request, proposal, agreement)
@@ -162,24 +167,47 @@ async def apply_here(
     """Wait for the raft index of a transaction, and return it with the results of the commands for documents.
 
     The results of a transaction that `is_checked` never describe a later version.
+
+    Raises: the errors of `agreement`; TimeoutExpired for any failure after the commit.
     """
     if not documents:
         return await agreement, []
-    if opened.shard.instance is None:
-        index, applied = await opened.transactions.run(agreement)
+    if opened.shard.instance is not None:
+        index = await agreement
+        return index, await _results_of_sharded(opened, index, documents, is_checked)
+    is_committed = False
+
+    async def commit() -> int:
+        nonlocal is_committed
+        index = await agreement
+        is_committed = True
+        return index
+
+    try:
+        index, applied = await opened.transactions.run(commit())
         if not applied:  # it is asked for again, and was applied before
             applied = await _earlier_results(opened, index, documents, is_checked)
-        return index, applied
-    index = await agreement
-    return index, await _results_of_sharded(opened, index, documents, is_checked)
+    except PynoriError as error:
+        if not is_committed:
+            raise
+        raise _report_commit(error) from error
+    return index, applied
+
+
+def _report_commit(error: PynoriError) -> TimeoutExpired:
+    """Return the error for a failure after the commit. Most others would tell the client that nothing is stored."""
+    return TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}")
 
 
 async def _results_of_sharded(
     opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
 ) -> list[CommandResult | Seen]:
-    if opened.shard.instance is None:  # its conversion was cancelled meanwhile
+    if opened.shard.instance is not None:
+        return await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
+    try:  # Its conversion was cancelled meanwhile.
         return await results_here(opened, index, documents, is_checked)
-    return await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
+    except PynoriError as error:
+        raise _report_commit(error) from error
 
 
 async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
