@@ -253,11 +253,15 @@ def test_an_instance_that_two_checked_versions_name_counts_once(tmp_path):
     run(tmp_path, steps)
 
 
-def test_a_write_whose_checked_vector_would_not_fit_blocks_no_later_one(tmp_path):
+@pytest.mark.parametrize("sink_count", [0, 3])
+def test_a_write_whose_checked_vector_would_not_fit_blocks_no_later_one(tmp_path, sink_count):
+    """A `SINK` entry takes room beside another entry with the same id."""
+    sinks = [foreign_vector([number]).replace("X:", "SINK:") for number in range(sink_count)]
+
     async def steps(cluster):
         nodes = a, _ = await create_database(cluster)
         batch = database(a).batch()
-        add_frame(batch, EMPTY_FRAME, foreign_vector(range(253)))
+        add_frame(batch, EMPTY_FRAME, ", ".join([foreign_vector(range(253 - sink_count)), *sinks]))
         await database(a).apply_batch(batch)
         with pytest.raises(errors.BadRequest, match="at most 252 instances"):
             await write_at(a, lambda db: db.collection("Users").put({"by": "checked"}, id="users/1"))

@@ -27,9 +27,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from functools import reduce
 from typing import Any
 
 import msgspec
+from pynori_core.base import EngineError
 from pynori_core.documents import merge_vectors
 
 from pynori import limits
@@ -84,9 +86,12 @@ class CheckedVersions(msgspec.Struct, frozen=True):
 
 
 def fit_in_row(*vectors: str) -> bool:
-    """Return whether a cluster-wide write has room for an entry of each instance that some change vectors name."""
-    instance_ids = {entry.rpartition("-")[2] for vector in vectors if vector for entry in vector.split(", ")}
-    return len(instance_ids) <= VECTOR_ENTRIES_MAX
+    """Return whether a cluster-wide write has room for the merged entries of some change vectors."""
+    try:
+        merged = reduce(merge_vectors, vectors, "")
+    except EngineError:  # They have more entries than any vector can.
+        return False
+    return merged.count(",") < VECTOR_ENTRIES_MAX
 
 
 class Transaction(msgspec.Struct, frozen=True):
