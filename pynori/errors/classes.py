@@ -832,7 +832,9 @@ class DiskFull(StorageFailed):
 
 
 class UnknownOutcome(StorageFailed):
-    """A sync failed: the write may survive or not. The database refuses writes until it is opened again.
+    """A write may be stored or not, because a sync failed, or its shard was lost or closed.
+
+    After a failed sync, the database refuses writes until it is opened again.
 
     The status is not 503, for clients repeat such requests by themselves. Here only the caller knows whether to repeat.
     """

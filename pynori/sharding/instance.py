@@ -162,27 +162,26 @@ class ShardInstance(ABC):
         if self._is_closed:
             work.close()
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
-        task = self._loop.create_task(self._run_until_closed(work))
+        outcome: asyncio.Future[Result] = self._loop.create_future()
+        task = self._loop.create_task(work)
         self._work.add(task)
-        task.add_done_callback(self._forget_task)
-        return asyncio.shield(task)
+        task.add_done_callback(partial(self._report_end, outcome))
+        return outcome
 
-    async def _run_until_closed(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Return the result of `work`. Raises UnknownOutcome if `close` cancels it, since its caller still waits."""
-        try:
-            return await work
-        except asyncio.CancelledError:
-            if not self._is_closed:
-                raise
-            raise UnknownOutcome(
-                f"{self.shard.title} was closed on node {self._own.node} during a write. "
-                "The write may or may not be stored."
-            ) from None
-
-    def _forget_task(self, task: asyncio.Task[Any]) -> None:
+    def _report_end(self, outcome: asyncio.Future[Result], task: asyncio.Task[Result]) -> None:
+        """Pass on the end of some work. Its caller gets UnknownOutcome if `close` has cancelled it."""
         self._work.discard(task)
-        if not task.cancelled():
-            task.exception()  # Mark the error as retrieved. The caller gets it, unless it was cancelled.
+        if task.cancelled():
+            reason = f"{self.shard.title} was closed on node {self._own.node} during a write"
+            error: BaseException | None = UnknownOutcome(f"{reason}. The write may or may not be stored.")
+        else:
+            error = task.exception()
+        if outcome.cancelled():
+            return
+        if error is None:
+            outcome.set_result(task.result())
+        else:
+            outcome.set_exception(error)
 
     # ---- writes
 
