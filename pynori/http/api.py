@@ -153,9 +153,9 @@ its last part. The header `Pynori-Error` has the `code` of its class in `pynori.
 | 410 | `DatabaseNotRelevantException` | the database is on other nodes |
 | 412 | `ConcurrencyException` | a condition on a definition does not hold, or one on a document with `*` or a list |
 | 415 | `NotSupportedException` | the `Content-Encoding` of the body is not zstd or gzip |
-| 500 | `RavenTimeoutException` | the save is stored, but its wait for replicas or indexes has ended. Do not retry it |
+| 500 | `RavenTimeoutException` | the save is stored, but a node or an index does not have it yet. Do not retry it |
 | 500 | `TimeoutException` | the write was not confirmed, and may be stored. Read before you retry it |
-| 500 | `UnknownOutcomeException` | an fsync failed: all of the write is durable, or none. Read before you retry it |
+| 500 | `UnknownOutcomeException` | an fsync or a shard failed: the write is stored whole, or not at all. Read first |
 | 503 | `DatabaseDoesNotExistException` | the database does not exist |
 | 503 | `DatabaseLoadFailureException` | the database is closed: nothing was written |
 | 503 | other | a queue is full (backpressure): nothing was written. Retry after `Retry-After` |

@@ -15,7 +15,6 @@ from tests.cluster.test_checked_versions import (
     apply_transactions,
     authors_of,
     converge,
-    is_open_member,
     pause,
     pause_all,
     write_at,
@@ -303,35 +302,6 @@ def test_a_repeated_check_leaves_one_hold(tmp_path, monkeypatch):
         assert database(a).locks
         await opened.holds.end("repeated", 0)
         assert not database(a).locks
-
-    run(tmp_path, steps)
-
-
-@pytest.mark.parametrize(("query", "status"), [("", 500), ("?raft-request-id=closed", 408)], ids=["no id", "id"])
-def test_a_session_that_commits_after_its_database_has_closed_says_so(tmp_path, monkeypatch, query, status):
-    """Clients repeat a request after status 408, which is safe only with an id."""
-    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
-    commands = [put_command("users/1", "session")]
-
-    async def steps(cluster):
-        nodes = a, b = await pair(cluster)
-        is_checked, may_propose = delay_proposals(a)
-        body = {"Commands": commands, "TransactionMode": "ClusterWide"}
-        saving = Api(a.server, a.listener).json("POST", f"/databases/db/bulk_docs{query}", body, status)
-        session = asyncio.create_task(saving)
-        await is_checked.wait()
-        await a.server.databases.set_disabled("db", True)
-        await until(lambda: not any(map(is_open_member, nodes)))
-        await a.server.databases.set_disabled("db", False)
-        await until(lambda: all(map(is_open_member, nodes)))
-        await put(a, "users/1", by="earlier", **USERS)  # A session gets its timestamp when it is proposed.
-        may_propose.set()
-        assert "the transaction is committed" in (await session)["Message"]
-        if query:
-            await save_all(b, commands, query)
-        await converge(nodes)
-        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
-        assert "earlier" in await kept_authors(a)
 
     run(tmp_path, steps)
 

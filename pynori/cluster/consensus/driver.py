@@ -784,7 +784,11 @@ class Driver:
         """Stop taking part in Raft and fail all proposals, because the state cannot be stored."""
         self._failure = error
         log.error("cluster", f"writing the cluster's state failed: {error}", error=error)
-        self._proposals.fail(from_engine(error) if isinstance(error, EngineError) else StorageFailed(str(error)))
+        reason = from_engine(error) if isinstance(error, EngineError) else StorageFailed(str(error))
+        if self.is_alone:
+            self._proposals.fail(reason)
+        else:
+            self._proposals.give_up(reason)  # The other nodes may commit what the core has taken.
 
     async def wait_for_index(self, index: int, timeout_s: float) -> None:
         """Return when the command with this index is applied here. Raises: TimeoutError."""

@@ -189,7 +189,7 @@ class Proposals:
                 waiting.future.set_exception(reason)
 
     def fail(self, error: Exception) -> None:
-        """Fail all pending proposals with this error, because this node no longer applies entries."""
+        """Fail all pending proposals with this error, because the only node that could apply them has failed."""
         for waiting in self._waiting.values():
             if not waiting.future.done():
                 waiting.future.set_exception(error)

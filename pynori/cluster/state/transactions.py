@@ -76,7 +76,7 @@ class ClusterWideTransactions:
             return _index_unless_voided(
                 *await self._replica.propose_under(request, "compare_exchange.transact", fields, 4)
             )
-        except StorageFailed as error:  # the other nodes may have the entry
+        except StorageFailed as error:  # The disk of a node that is alone may have the entry.
             raise OutcomeNotKnown(f"it is not known whether the transaction is committed: {error}") from error
 
     async def settle(self, request: str) -> int:

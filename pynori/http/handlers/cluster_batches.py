@@ -17,6 +17,8 @@ from functools import partial
 from itertools import chain, starmap
 from typing import Any
 
+from pynori_core.base import EngineError
+
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
@@ -60,7 +62,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
         except TimeoutExpired as error:
             if not request.raft_request_id():
                 raise
-            raise RequestTimeout(error.message) from error  # The client gets its results from the next node.
+            raise RequestTimeout(error.message) from error  # The client repeats it at the next node.
         await agreement.end_holds(index)
     else:
         index = await agree(request, proposal, agreement)
@@ -187,14 +189,14 @@ async def apply_here(
         index, applied = await opened.transactions.run(commit())
         if not applied:  # it is asked for again, and was applied before
             applied = await _earlier_results(opened, index, documents, is_checked)
-    except PynoriError as error:
+    except (PynoriError, EngineError) as error:
         if not is_committed:
             raise
         raise _report_commit(error) from error
     return index, applied
 
 
-def _report_commit(error: PynoriError) -> TimeoutExpired:
+def _report_commit(error: Exception) -> TimeoutExpired:
     """Return the error for a failure after the commit. Most others would tell the client that nothing is stored."""
     return TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}")
 
@@ -206,7 +208,7 @@ async def _results_of_sharded(
         return await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
     try:  # Its conversion was cancelled meanwhile.
         return await results_here(opened, index, documents, is_checked)
-    except PynoriError as error:
+    except (PynoriError, EngineError) as error:
         raise _report_commit(error) from error
 
 

@@ -448,6 +448,7 @@ class ClusterTransactions(Part):
                 vectors[id] = reduce(merge_vectors, (version.change_vector for version in versions), "")
         return vectors
 
+    @with_our_errors
     def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
         """Add the commands of a transaction to a batch, except those that have nothing to do.
 
