@@ -149,17 +149,22 @@ its last part. The header `Pynori-Error` has the `code` of its class in `pynori.
 | 401, 429 | `AuthorizationException` | the [token](tokens.md) is missing or not valid; 429 after too many such tokens |
 | 403 | `AuthorizationException` | the caller lacks the permission |
 | 404 | | the document or value does not exist |
+| 408 | `TimeoutException` | try another node. A write that has a `raft-request-id` may be stored; keep its id |
 | 409 | `ConcurrencyException` | a different version of the document is stored |
 | 410 | `DatabaseNotRelevantException` | the database is on other nodes |
 | 412 | `ConcurrencyException` | a condition on a definition does not hold, or one on a document with `*` or a list |
 | 415 | `NotSupportedException` | the `Content-Encoding` of the body is not zstd or gzip |
 | 500 | `RavenTimeoutException` | the save is stored, but a node or an index does not have it yet. Do not retry it |
+| 500 | `ShardUnavailableException` | no node serves a shard that the request needs: a batch has written nothing |
 | 500 | `TimeoutException` | the write was not confirmed, and may be stored. Read before you retry it |
 | 500 | `UnknownOutcomeException` | an fsync or a shard failed: the write is stored whole, or not at all. Read first |
 | 503 | `DatabaseDoesNotExistException` | the database does not exist |
 | 503 | `DatabaseLoadFailureException` | the database is closed: nothing was written |
-| 503 | other | a queue is full (backpressure): nothing was written. Retry after `Retry-After` |
+| 503 | other | a queue is full, there is no leader, or the database is disabled: nothing was written |
 | 507 | `DiskFullException` | the disk is full: nothing was written. Reads and deletions still work |
+
+After a 503, wait for as long as `Retry-After` says, if the response has it. "Nothing was written" is said of one
+request. It does not settle an earlier attempt whose outcome was unknown.
 
 """
 DATABASE = "/databases/{db}/"
