@@ -325,6 +325,30 @@ def test_saving_without_an_edit_changes_nothing(page, database, tmp_path):
         assert database.stored("task", id) | {"TaskId": id} == before
 
 
+def test_a_late_response_does_not_remove_another_editor(page, database, questions):
+    for id in ("notes/1", "notes/2"):
+        database.ask("PUT", f"docs?id={id}", note(Name="tea"))
+    held = []
+    page.route("**/docs?*", lambda route: route.fallback() if route.request.method == "GET" else held.append(route))
+    database.open("edit", collection="Notes")
+    press(page, "Save")
+    wait_until(lambda: page.evaluate("true") and len(held) == 1)
+    database.open("edit", id="notes/1")
+    press(page, "Delete")
+    press(page.get_by_role("dialog"), "Delete")
+    wait_until(lambda: page.evaluate("true") and len(held) == 2)
+    database.open("edit", id="notes/2")
+    write(page, "Document", '{"Name": "typed"}')
+
+    for request, notice in zip(held, ("is saved", "was deleted"), strict=True):
+        request.fallback()
+        expect_notice(page, notice)
+        assert page.evaluate("location.hash").endswith("id=notes%2F2")
+
+    expect(editor(page)).to_have_text('{"Name": "typed"}')
+    assert questions == []
+
+
 def test_typed_work_is_not_left_without_a_question(page, database, questions):
     database.open("conflicts", view="Rules", new="true")
     write(page, "Script", "return docs[0]")

@@ -65,10 +65,17 @@ export function go(address: string): void {
   if (!wouldLoseWork()) showAddress();
 }
 
-/** Navigates to an address without asking about unsaved changes. */
-export function leave(address: string): void {
-  location.hash = address;
-  showAddress();
+/**
+ * Returns a function with which an editor navigates away without asking about unsaved changes. It does nothing once the
+ * user has gone elsewhere, since a late response must not remove another editor.
+ */
+export function useLeave(): (address: string) => void {
+  const ownRoute = route.value;
+  return (address) => {
+    if (route.value !== ownRoute) return;
+    location.hash = address;
+    showAddress();
+  };
 }
 
 /** Like `go`, without a new entry in the browser's history. */

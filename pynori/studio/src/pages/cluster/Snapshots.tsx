@@ -11,7 +11,7 @@ import { Field, type Values } from "../../parts/Field";
 import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
-import { leave, linkWith, route } from "../../route";
+import { linkWith, route, useLeave } from "../../route";
 import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import {
   type Backup,
@@ -46,6 +46,7 @@ const chosen = ({ shard, key }: Values) => ({
 
 /** Edits the schedule with a name or, without one, a new schedule. */
 function ScheduleEditor({ name }: { name?: string }) {
+  const leave = useLeave();
   const editing = useDefinitionDraft<Backup, BackupDraft>({
     noun: "schedule",
     source: name ? { kind: "snapshot-schedule", name } : undefined,

@@ -6,7 +6,7 @@ import { Clash } from "../../parts/Clash";
 import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { conditional } from "../../parts/storedDefinition";
-import { leave, linkWithin } from "../../route";
+import { linkWithin, useLeave } from "../../route";
 import { databasePath } from "../../server";
 import { useStored } from "../documents/editing";
 import { requireJsonObject } from "../documents/stored";
@@ -20,6 +20,7 @@ interface Props {
 }
 
 export function LateMerge({ database, id, draft, onDraft }: Props) {
+  const leave = useLeave();
   const { answer, stored } = useStored(database, id, true);
   const vector = stored ? metadata(stored.head, "@change-vector") : null;
   // This is the version that the user has agreed to replace. Null stands for a deletion.

@@ -8,7 +8,7 @@ import { Diff } from "../../parts/Diff";
 import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
-import { leave, linkWithin } from "../../route";
+import { linkWithin, useLeave } from "../../route";
 import { databasePath } from "../../server";
 import { may } from "../../session";
 import { confirmDiscarding } from "../../unsaved";
@@ -81,6 +81,7 @@ const OUTDATED = "Nothing was changed, because the versions of the document have
 
 /** Compares the versions, and lets the user edit and save a proposed merge or delete the document. */
 export function Merge({ database, id, versions, draft, onDraft }: Props) {
+  const leave = useLeave();
   const proposal = useMemo(
     () =>
       mergeVersions(

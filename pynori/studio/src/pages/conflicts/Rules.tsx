@@ -12,7 +12,7 @@ import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { perform } from "../../parts/performing";
 import { conditional, useStoredDefinition } from "../../parts/storedDefinition";
-import { leave, linkWith, route } from "../../route";
+import { linkWith, route, useLeave } from "../../route";
 import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { locateError } from "../query/locateError";
@@ -58,6 +58,7 @@ const without = ({ ResolveByCollection }: Solver, collection: string) =>
 
 /** Edits and tests the merge script of a collection. For a new script, `collection` is empty. */
 function ScriptEditor({ database, collection }: { database: string; collection: string }) {
+  const leave = useLeave();
   const editing = useDefinitionDraft<MergeScript, MergeScript, Solver>({
     noun: "script",
     source: solverSource(database),

@@ -21,7 +21,7 @@ import {
 import { Clash } from "../../parts/Clash";
 import { CopyRequest } from "../../parts/CopyRequest";
 import { Editor } from "../../parts/heavy";
-import { leave, linkWithin, route } from "../../route";
+import { linkWithin, route, useLeave } from "../../route";
 import { databasePath } from "../../server";
 import { may } from "../../session";
 import { useUnsaved } from "../../unsaved";
@@ -191,6 +191,7 @@ function useDocument(database: string, id: string) {
 
 /** Shows the page of a document by its id, with the editor or the chosen tab. */
 function Existing({ database, id }: { database: string; id: string }) {
+  const leave = useLeave();
   const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDocument(database, id);
   // A deleted document has only the first of TABS, its revisions.
   const names = ["Document", ...(may("server") ? Object.keys(TABS).slice(0, stored ? undefined : 1) : [])];

@@ -8,7 +8,7 @@ import { Field } from "../../parts/Field";
 import { Frozen } from "../../parts/Frozen";
 import { Editor } from "../../parts/heavy";
 import { perform } from "../../parts/performing";
-import { leave, route } from "../../route";
+import { route, useLeave } from "../../route";
 import { type Answer, type Call, databasePath, useAnswer } from "../../server";
 import { useUnsaved } from "../../unsaved";
 import { type Saved, type Stored, useSaving, useStored } from "./editing";
@@ -89,6 +89,7 @@ interface Beginning {
 
 /** Shows the editor of the new document, which begins with the id and the text in `first`. */
 function Fresh({ database, first }: { database: string; first: Beginning }) {
+  const leave = useLeave();
   const { copying } = first;
   const [id, setId] = useState(first.id);
   const [text, setText] = useState(first.text);

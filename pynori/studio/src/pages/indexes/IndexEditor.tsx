@@ -10,7 +10,7 @@ import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { IS_NEW } from "../../parts/storedDefinition";
 import { useTest } from "../../parts/Test";
-import { leave, linkWithin, route } from "../../route";
+import { linkWithin, route, useLeave } from "../../route";
 import { type Call, databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { listing } from "../documents/pagesOf";
@@ -148,6 +148,7 @@ function deployment(database: string, definition: Definition, stored?: Definitio
 
 /** Shows the form of a definition beside the result of its test. `name` is absent for a new index. */
 function IndexForm({ database, name, example }: { database: string; name?: string; example: Example }) {
+  const leave = useLeave();
   const editing = useDefinitionDraft<Definition, Draft>({
     noun: "index",
     source: name ? { database, kind: "index", name } : undefined,

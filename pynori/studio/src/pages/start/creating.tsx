@@ -11,7 +11,7 @@ import type { FieldSpec, Values } from "../../parts/Field";
 import { FileDrop } from "../../parts/FileDrop";
 import { Form } from "../../parts/Form";
 import { perform } from "../../parts/performing";
-import { go, leave, link } from "../../route";
+import { go, link, useLeave } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
 import { memberTag } from "../../session";
 
@@ -165,6 +165,7 @@ function ExistingDatabases({ names, onChoose }: { names: string[]; onChoose: (na
 
 /** Takes dropped files, asks for a new or existing database, and opens its import page with them. */
 export function DatabaseForFile({ taken }: { taken: string[] }) {
+  const leave = useLeave();
   const [files, setFiles] = useState<File[]>([]);
   function open(database: string) {
     droppedFiles.value = files;

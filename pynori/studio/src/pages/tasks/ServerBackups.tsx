@@ -8,7 +8,7 @@ import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Badge, Loaded } from "../../parts/display";
 import { Field } from "../../parts/Field";
 import { List } from "../../parts/List";
-import { leave, linkWith, route } from "../../route";
+import { linkWith, route, useLeave } from "../../route";
 import { pathOf, post, useAnswer } from "../../server";
 import { type Backup, type BackupDraft, BackupFields, backupDefinition, backupDraft } from "./BackupEditor";
 import { inWords } from "./Schedule";
@@ -20,6 +20,7 @@ type Shared = Backup & { Disabled?: boolean; ExcludedDatabases?: string[] | null
 
 /** Edits the task with an id or, without one, a new task. */
 function Editor({ id }: { id?: string }) {
+  const leave = useLeave();
   const editing = useDefinitionDraft<Shared, BackupDraft & { excluded: string }>({
     noun: "task",
     source: id ? { kind: "backup", name: id } : undefined,

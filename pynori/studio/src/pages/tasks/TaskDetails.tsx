@@ -2,7 +2,7 @@
 import { WithCommands } from "../../parts/Backquoted";
 import { Empty, Heading, Pending } from "../../parts/basics";
 import { Facts } from "../../parts/display";
-import { leave, linkWithin, route } from "../../route";
+import { linkWithin, route, useLeave } from "../../route";
 import { may } from "../../session";
 import { FailedDocuments } from "./FailedDocuments";
 import { isPipeline, KINDS } from "./kinds";
@@ -20,6 +20,7 @@ function nodeOf({ ResponsibleNode, MentorNode, PinToMentorNode }: WatchedTask): 
 }
 
 function Details({ database, task }: { database: string; task: WatchedTask }) {
+  const leave = useLeave();
   const { TaskType: type } = task;
   const error = errorOf(task);
   const target = targetOf(task);

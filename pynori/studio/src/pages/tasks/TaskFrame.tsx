@@ -6,7 +6,7 @@ import { checkbox } from "../../formValues";
 import { DefinitionForm } from "../../parts/DefinitionForm";
 import type { DefinitionDraft } from "../../parts/definitionDraft";
 import { Field } from "../../parts/Field";
-import { leave, linkWithin } from "../../route";
+import { linkWithin, useLeave } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
@@ -77,6 +77,7 @@ export const useGroup = (database: string) =>
 
 /** Shows the shared fields around `children`, which are the fields of one type of task. */
 export function TaskFrame<Definition, Draft extends Common, Stored>(props: FrameProps<Definition, Draft, Stored>) {
+  const leave = useLeave();
   const { database, type, editing, buttons, children } = props;
   const draft: Common = editing.draft;
   const change = editing.change as ChoiceProps["change"];
