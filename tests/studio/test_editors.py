@@ -349,6 +349,27 @@ def test_a_late_response_does_not_remove_another_editor(page, database, question
     assert questions == []
 
 
+def test_a_late_response_does_not_close_another_dialog(page, database, questions):
+    held = []
+    page.route("**/cmpxchg?*", lambda route: route.fallback() if route.request.method == "GET" else held.append(route))
+    dialog = page.get_by_role("dialog")
+    database.open("cmpxchg")
+    press(page, "New value")
+    fill(dialog, Key="first")
+    write(page, "Value", "1")
+    press(dialog, "Save")
+    wait_until(lambda: page.evaluate("true") and held)
+    confirm(page, "Cancel")
+    press(page, "New value")
+    write(page, "Value", "12345")
+
+    held[0].fallback()
+
+    expect(row(page, "first")).to_be_visible()
+    expect(editor(page, "Value")).to_have_text("12345")
+    assert questions == []
+
+
 def test_typed_work_is_not_left_without_a_question(page, database, questions):
     database.open("conflicts", view="Rules", new="true")
     write(page, "Script", "return docs[0]")

@@ -6,6 +6,8 @@ import { useContext, useLayoutEffect } from "preact/hooks";
 /** The dialog that a component is in. */
 export interface OpenDialog {
   close: () => void;
+  /** Whether the user has closed it. A dialog can also vanish with its subject, after a poll. */
+  isDismissed?: boolean;
 }
 
 interface UnsavedWork {

@@ -38,6 +38,7 @@ export function Action<Value>(props: ActionProps<Value>) {
     setActive(false);
     if (error) return announceFailure(label, request, error);
     if (done) announce(label, request, done);
+    props.onResult?.(answer.value!, {});
     onDone?.(answer.value!, {});
   }
 

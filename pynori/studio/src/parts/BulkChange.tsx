@@ -59,17 +59,12 @@ export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children
     return { error: CHANGED };
   }
 
-  function finish(started: Started) {
-    onClose();
-    onStarted(started);
-  }
-
   const amount = preview && !preview.IsStale ? counted(preview.Total, "document") : "matching documents";
   const others = preview && preview.Total > IDS_SHOWN_MAX ? ` and ${count(preview.Total - IDS_SHOWN_MAX)} more` : "";
   return (
     <Dialog title={titleFor(amount)} onClose={onClose}>
       {preview ? (
-        <Form<Started> {...form} send={send} onDone={finish}>
+        <Form<Started> {...form} send={send} onResult={onStarted} onDone={onClose}>
           <dl class="query-change">
             {children}
             <dt>Documents</dt>

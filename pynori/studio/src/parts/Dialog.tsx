@@ -1,7 +1,7 @@
 // A modal dialog. It asks before Escape or its close button discards what was typed into it.
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
-import { confirmDiscarding, EnclosingDialog, hasUnsavedWorkIn, ReportEdit } from "../unsaved";
+import { confirmDiscarding, EnclosingDialog, hasUnsavedWorkIn, type OpenDialog, ReportEdit } from "../unsaved";
 
 interface Props {
   title: string;
@@ -15,8 +15,11 @@ const ignoreEdit = () => {};
 /** Shows a dialog for as long as it is drawn. */
 export function Dialog({ title, isWide, onClose, children }: Props) {
   const element = useRef<HTMLDialogElement>(null);
-  const self = useRef({ close: onClose }).current;
-  self.close = onClose;
+  const self = useRef<OpenDialog>({ close: onClose }).current;
+  self.close = () => {
+    self.isDismissed = true;
+    onClose();
+  };
   const id = useId();
   useLayoutEffect(() => {
     const dialog = element.current!;
@@ -29,7 +32,7 @@ export function Dialog({ title, isWide, onClose, children }: Props) {
   }, []);
 
   function requestClose() {
-    if (!hasUnsavedWorkIn(self) || confirmDiscarding()) onClose();
+    if (!hasUnsavedWorkIn(self) || confirmDiscarding()) self.close();
   }
 
   // The key is handled here because browsers let a page refuse the event "cancel" only once in a row.
@@ -40,7 +43,8 @@ export function Dialog({ title, isWide, onClose, children }: Props) {
   }
 
   function onCancel(event: Event) {
-    if (event.target !== element.current || !event.cancelable) return; // the event of a file input bubbles
+    if (event.target !== element.current) return; // the event of a file input bubbles
+    if (!event.cancelable) return self.close();
     event.preventDefault();
     requestClose();
   }

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useCallback, useContext, useLayoutEffect, useState } from "preact/hooks";
+import { route } from "../route";
 import type { Answer, Call } from "../server";
 import { EnclosingDialog, ReportEdit, useUnsaved } from "../unsaved";
 import { Problem } from "./basics";
@@ -25,6 +26,9 @@ export interface FormProps<Value> {
   done?: string;
   /** Finds an error in a response whose status is a success. */
   check?: (value: Value) => string | false | undefined;
+  /** Takes a result that must not be lost, even if the user has left the form. It must not close or navigate. */
+  onResult?: (value: Value, values: Values) => void;
+  /** Moves on after success. It is not called once the user has left the form, and may be typing somewhere else. */
   onDone?: (value: Value, values: Values) => void;
   /** Adds a Cancel button. A form in a dialog has one anyway, which closes the dialog. */
   onCancel?: () => void;
@@ -75,6 +79,7 @@ export function Form<Value>(props: FormProps<Value>) {
     const request = !isHeld && buildCall();
     if (!request) return;
     setState({ isBusy: true });
+    const ownRoute = route.value;
     const sending = props.send?.(label, request, leaving.signal) ?? perform<Value>(label, request);
     const answer = await sending.catch((thrown: Error): Answer<Value> => ({ error: thrown.message }));
     const refusal = CONDITION_STATUSES.includes(answer.status ?? 0) ? props.ifOutdated : undefined;
@@ -84,7 +89,9 @@ export function Form<Value>(props: FormProps<Value>) {
     if (error) return;
     setSavedEditCount(editCount);
     if (props.done) announce(label, request, props.done);
-    props.onDone?.(answer.value!, values);
+    props.onResult?.(answer.value!, values);
+    const hasUserLeft = leaving.signal.aborted && (dialog?.isDismissed || route.value !== ownRoute);
+    if (!hasUserLeft) props.onDone?.(answer.value!, values);
   }
 
   return (

@@ -59,7 +59,7 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
           label="Move"
           title={`Move shard ${shard.Id}`}
           done="The transfer has started."
-          onDone={setStarted}
+          onResult={setStarted}
           fields={[
             ...names.map((name) => ({
               name: `on ${name}`,

@@ -104,7 +104,7 @@ function Files({ folder }: { folder?: string }) {
           label="Take a snapshot"
           kind="primary"
           done="The snapshot has started."
-          onDone={watch("The snapshot")}
+          onResult={watch("The snapshot")}
           fields={[
             SHARD_FIELD,
             { name: "key", label: "Encrypt it with the key", type: "password", placeholder: "optional" },
@@ -149,7 +149,7 @@ function Files({ folder }: { folder?: string }) {
                     label="Restore"
                     title={`Restore ${Name}?`}
                     done="The restore has started."
-                    onDone={watch("The restore")}
+                    onResult={watch("The restore")}
                     fields={[
                       SHARD_FIELD,
                       { name: "key", label: "Key of the snapshot", type: "password", placeholder: "if it has its own" },

@@ -64,7 +64,7 @@ function Storage({ database }: { database: string }) {
                   needs="operator"
                   title={`Compact ${database} on this node?`}
                   done="The compaction has started."
-                  onDone={setStarted}
+                  onResult={setStarted}
                   call={post("admin/compact", { DatabaseName: database, Documents: true })}
                 >
                   <p>

@@ -100,7 +100,7 @@ export function Certificates() {
                 kind="primary"
                 call={generate}
                 done="The certificate was generated. Its key is only in the downloaded file."
-                onDone={(archive, { Name }) => download(`${Name.trim()}.zip`, archive)}
+                onResult={(archive, { Name }) => download(`${Name.trim()}.zip`, archive)}
                 fields={[
                   ...rightsFields(),
                   { name: "days", label: "Valid for, in days", placeholder: "the server's default" },

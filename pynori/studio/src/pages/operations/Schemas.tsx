@@ -123,7 +123,7 @@ export function Schemas({ database }: { database: string }) {
           MaxErrorMessages: ERRORS_SHOWN,
         })}
         done="The check has started."
-        onDone={(started) => setCheck({ id: started.OperationId, collection })}
+        onResult={(started) => setCheck({ id: started.OperationId, collection })}
       />
       <Action
         label="Remove"

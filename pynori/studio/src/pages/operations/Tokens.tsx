@@ -49,7 +49,7 @@ function SecretDialog({ token, onClose }: { token: CreatedToken; onClose: () => 
   );
 }
 
-function Revoke({ token, onDone }: { token: Token; onDone: (change: Change) => void }) {
+function Revoke({ token, onResult }: { token: Token; onResult: (change: Change) => void }) {
   if (isOwn(token) || (token.SecurityClearance === "ClusterAdmin" && !may("clusterAdmin"))) return null;
   return (
     <Action<Change>
@@ -59,7 +59,7 @@ function Revoke({ token, onDone }: { token: Token; onDone: (change: Change) => v
       typeToConfirm={token.IsExpired ? undefined : token.Name}
       done="The token was revoked."
       call={{ method: "DELETE", path: pathOf("admin/tokens", { id: token.TokenId }) }}
-      onDone={onDone}
+      onResult={onResult}
     >
       <p>All nodes end its requests and streams, and refuse it from then on.</p>
     </Action>
@@ -107,7 +107,7 @@ export function Tokens() {
   const actions: ListColumn<Token> = {
     title: "Actions",
     kind: "actions",
-    cell: (token) => <Revoke token={token} onDone={(change) => setLaggingNodes(change.UnconfirmedNodes)} />,
+    cell: (token) => <Revoke token={token} onResult={(change) => setLaggingNodes(change.UnconfirmedNodes)} />,
   };
   return (
     <>
@@ -122,7 +122,7 @@ export function Tokens() {
                   kind="primary"
                   call={create}
                   done="The token was created."
-                  onDone={setCreated}
+                  onResult={setCreated}
                   fields={[
                     ...rightsFields(),
                     { name: "days", label: "Valid for, in days", value: "90", placeholder: "until it is revoked" },

@@ -69,7 +69,7 @@ function RestoreButton({
       title={`Restore ${point.DatabaseName} as a new database`}
       call={call}
       done="The restore has started."
-      onDone={(started, { name }) => onStarted(started.OperationId, name.trim())}
+      onResult={(started, { name }) => onStarted(started.OperationId, name.trim())}
       fields={[
         { name: "name", label: "Name of the new database", value: `${point.DatabaseName}-restored`, required: true },
         ...(point.IsEncrypted ? encryption : []),
