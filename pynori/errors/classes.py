@@ -228,7 +228,7 @@ class RequestTimeout(PynoriError, TimeoutError):
     """An event did not happen within the time limit, and nothing was changed.
 
     A client with several nodes sends the request to the next one. So an error about what may be stored has another
-    status.
+    status, unless the request has a `raft-request-id`, which makes it safe to repeat.
     """
 
     status = 408

@@ -19,7 +19,7 @@ from tests.cluster.test_checked_versions import (
     pause_all,
     write_at,
 )
-from tests.cluster.test_session_deletions import DELETION, UPDATE, create_database, save
+from tests.cluster.test_session_deletions import DELETION, UPDATE, create_database, foreign_vector, save
 from tests.http.conftest import Api
 from tests.replication.test_links import content, database, is_accepted, pair, put
 from tests.sharding.databases import EVENTUAL
@@ -286,6 +286,32 @@ def test_a_write_on_the_same_node_waits_for_the_session_but_another_session_does
         assert [authors_of(node, "users/1") for node in nodes] == [["ordinary"]] * 2
         assert (await save(a, UPDATE, "TRXN:1-" + a.server.databases.find("db").transactions.id)).status == 409
         assert not database(a).locks
+
+    run(tmp_path, steps)
+
+
+def test_sessions_whose_vectors_do_not_fit_together_stop_no_node(tmp_path, monkeypatch):
+    """No instance can store a version with all of these entries, but the cluster's state must go on."""
+    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
+    query = "?disableAtomicDocumentWrites=true"
+
+    async def steps(cluster):
+        nodes = a, b = await create_database(cluster)
+        pause_all(nodes)
+        for node, numbers in ((a, range(130)), (b, range(130, 260))):
+            batch = database(node).batch()
+            batch.put("users/1", json.dumps(USERS).encode(), source_change_vector=foreign_vector(numbers))
+            await database(node).submit(batch)
+        is_checked, may_propose = delay_proposals(a)
+        body = {"Commands": [put_command("users/1", "overtaken")], "TransactionMode": "ClusterWide"}
+        session = asyncio.create_task(Api(a.server, a.listener).call("POST", f"/databases/db/bulk_docs{query}", body))
+        await is_checked.wait()
+        await save_all(b, [put_command("users/1", "overtaking")], query)
+        may_propose.set()
+        await session
+        for node in nodes:
+            await node.state.compare_exchange.put("db", node.state.node_tag, 0, b"1")
+        assert [node.state.driver.failure for node in nodes] == [None, None]
 
     run(tmp_path, steps)
 

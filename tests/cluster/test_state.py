@@ -326,6 +326,23 @@ def test_ids_of_requests_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch, 
     assert 40 <= counts[0] == counts[1] <= 40 + 2 * 8
 
 
+def test_a_position_with_too_many_entries_is_refused_and_stops_no_node() -> None:
+    def vector(first: int) -> str:
+        return ", ".join(f"X:1-{number:021d}A" for number in range(first, first + 130))
+
+    async def steps(state: ClusterState) -> None:
+        await create(state)
+        address = {"database": "shop", "group": "", "name": "orders"}
+        entry = {"SubscriptionId": 0, "SubscriptionName": "orders", "Seen": vector(0), "Etags": {}}
+        version, _ = await state.driver.propose("subscription.create", {**address, "entry": entry})
+        position = {"version": version, "changes": {"Seen": vector(130), "Etags": {}}}
+        with pytest.raises(InvalidArgument, match="at most 256 entries"):
+            await state.driver.propose("subscription.acknowledge", {**address, **position})
+        assert state.driver.failure is None
+
+    run(steps)
+
+
 def test_a_wrapped_command_that_is_not_known_stops_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """As with any other command of a later version: the others would apply it."""
 

@@ -15,8 +15,6 @@ from __future__ import annotations
 import itertools
 from typing import Any
 
-from pynori_core.documents import merge_vectors
-
 from pynori import limits
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
@@ -25,6 +23,7 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import entries_of as vector_entries
 from pynori.cluster.model.records import group_id
 from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.cluster.model.vector_merge import merge_vectors
 from pynori.errors import AlreadyExists, DatabaseDoesNotExist, LimitExceeded, RaftConcurrency, SubscriptionDoesNotExist
 from pynori.letters import to_lower
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
-from pynori_core.documents import key_of, merge_vectors
+from pynori_core.documents import key_of
 
 from pynori.cluster.commands import compare_exchange, levels
 from pynori.cluster.commands.levels import Feature
@@ -38,6 +38,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import Shard, ShardMap, State, is_shard
 from pynori.cluster.model.strong import Stage, conversion_of, is_strong
+from pynori.cluster.model.vector_merge import merge_vectors
 from pynori.errors import ClusterTransactionConcurrency, ConsistencyChanged, RaftConcurrency, ShardMoved
 from pynori.letters import to_lower
 
@@ -203,9 +204,10 @@ def _with_later_writes(
     for later in _transactions_after(view, record, since):
         for command in later.commands:
             for id in ids_by_key.get(key_of(command.id), ()):
-                entries = merge_vectors(newer_entries.get(id, ""), _written_vector(record, later, command.id))
-                if fit_in_row(versions.common_vector, entries):
-                    newer_entries[id] = entries
+                entries = newer_entries.get(id, "")
+                written_vector = _written_vector(record, later, command.id)
+                if fit_in_row(versions.common_vector, entries, written_vector):
+                    newer_entries[id] = merge_vectors(entries, written_vector)
     return msgspec.structs.replace(versions, newer_entries=newer_entries)
 
 

@@ -31,11 +31,10 @@ from functools import reduce
 from typing import Any
 
 import msgspec
-from pynori_core.base import EngineError
-from pynori_core.documents import merge_vectors
 
 from pynori import limits
 from pynori.cluster.model.records import group_id, values_id
+from pynori.cluster.model.vector_merge import merge_vectors
 from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 from pynori.letters import to_lower
 
@@ -89,7 +88,7 @@ def fit_in_row(*vectors: str) -> bool:
     """Return whether a cluster-wide write has room for the merged entries of some change vectors."""
     try:
         merged = reduce(merge_vectors, vectors, "")
-    except EngineError:  # They have more entries than any vector can.
+    except InvalidArgument:  # They have more entries than any vector can.
         return False
     return merged.count(",") < VECTOR_ENTRIES_MAX
 

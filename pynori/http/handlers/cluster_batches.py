@@ -275,7 +275,7 @@ async def results_on_shards(
 
     try:
         await shards.retrying(ask_all)
-    except PynoriError as error:
+    except (PynoriError, EngineError) as error:
         raise TimeoutExpired(f"the transaction is committed, but a shard has not applied it yet: {error}") from error
     return [results[position] for position in range(len(documents))]
 
