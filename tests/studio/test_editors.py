@@ -349,6 +349,43 @@ def test_a_late_response_does_not_remove_another_editor(page, database, question
     assert questions == []
 
 
+def begin_held_save(page, database):
+    """Change a document's name from tea to coffee, press Save, and return the request, which has not been sent."""
+    database.ask("PUT", "docs?id=notes/1", note(Name="tea"))
+    held = []
+    page.route("**/docs?*", lambda route: route.fallback() if route.request.method == "GET" else held.append(route))
+    database.open("edit", id="notes/1")
+    editor(page).get_by_text('"tea"').dblclick()
+    page.keyboard.insert_text("coffee")
+    press(page, "Save")
+    wait_until(lambda: page.evaluate("true") and held)
+    return held[0]
+
+
+def test_an_edit_that_is_taken_back_during_its_save_stays_taken_back(page, database):
+    request = begin_held_save(page, database)
+    editor(page).press("Control+z")
+    expect(editor(page)).to_contain_text('"tea"')
+
+    request.fallback()
+
+    expect_notice(page, "is saved")
+    expect(page.get_by_role("button", name="Save", exact=True)).to_be_enabled()
+    expect(editor(page)).to_contain_text('"tea"')
+
+
+def test_a_save_that_is_refused_after_its_editor_was_left_has_a_notice(page, database):
+    request = begin_held_save(page, database)
+    page.on("dialog", lambda dialog: dialog.accept())
+    click(page, "Indexes")
+    expect(editor(page)).to_have_count(0)
+    database.ask("PUT", "docs?id=notes/1", note(Name="milk"))
+
+    request.fallback()
+
+    expect_notice(page, "The save has failed")
+
+
 def test_a_late_response_does_not_close_another_dialog(page, database, questions):
     held = []
     page.route("**/cmpxchg?*", lambda route: route.fallback() if route.request.method == "GET" else held.append(route))

@@ -174,7 +174,8 @@ function useDocument(database: string, id: string) {
     setDraft(next);
     saving.forget();
   };
-  const change = (text: string) => replace(text === shown!.base ? undefined : { ...shown!, text });
+  // During a save, the base is about to be replaced, so a return to it is a change too.
+  const change = (text: string) => replace(text === shown!.base && !saving.isBusy ? undefined : { ...shown!, text });
   return {
     answer,
     stored,

@@ -3,7 +3,7 @@ import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type JsonObject, parse } from "../../json";
 import { membersOf, pretty } from "../../jsonText";
 import { CopyRequest } from "../../parts/CopyRequest";
-import { perform } from "../../parts/performing";
+import { announceFailure, perform } from "../../parts/performing";
 import { type Answer, type Call, databasePath, useAnswer } from "../../server";
 import { editable, requireJsonObject, resultsOf } from "./stored";
 
@@ -57,6 +57,8 @@ function failureOf({ error, status, isUnreachable }: Answer<Saved>): string | un
  */
 export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => unknown) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; status?: number }>({});
+  const [leaving] = useState(() => new AbortController());
+  useLayoutEffect(() => () => leaving.abort(), []);
   /** Runs `work`, and shows an Error that it throws instead of passing it on. */
   function attempt<Value>(work: () => Value): Value | undefined {
     try {
@@ -70,6 +72,7 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     if (!call) return;
     setState({ isBusy: true });
     const answer = await perform<Saved>("Save", call, "The document is saved.");
+    if (answer.error && leaving.signal.aborted) announceFailure("Save", call, `The save has failed: ${answer.error}`);
     // A new document's editor stays busy while `onSaved` copies its extensions.
     const followUp = answer.value && onSaved(answer.value);
     if (followUp) await followUp;
