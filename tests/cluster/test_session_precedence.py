@@ -238,7 +238,20 @@ def test_a_write_without_a_rival_has_the_flag_and_leaves_no_revision(tmp_path):
     run(tmp_path, steps)
 
 
-def test_a_deletion_reports_whether_it_has_found_the_document(tmp_path):
+@pytest.mark.parametrize("is_replicated_first", [False, True])
+def test_a_deletion_reports_whether_it_has_found_the_document(tmp_path, monkeypatch, is_replicated_first):
+    transactions_class = cluster_transactions.ClusterTransactions
+    submit = transactions_class._submit
+
+    async def submit_after_replication(transactions, group):
+        if transactions._database.node_tag == "A":
+            await until(lambda: transactions._database.head("users/1") is None)
+        return await submit(transactions, group)
+
+    if is_replicated_first:
+        monkeypatch.setattr(transactions_class, "own", "")
+        monkeypatch.setattr(transactions_class, "_submit", submit_after_replication)
+
     async def steps(cluster):
         a, _ = await pair(cluster)
         await put(a, "users/1", **USERS)

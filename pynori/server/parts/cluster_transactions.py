@@ -429,7 +429,10 @@ class ClusterTransactions(Part):
         written = iter((await self._database.submit_accepted(batch))[first:])
 
         def results(transaction: Transaction, seen: dict[int, Seen]) -> list[CommandResult | Seen]:
-            return [seen.get(place) or next(written) for place in range(len(transaction.commands))]
+            own = [seen.get(place) or next(written) for place in range(len(transaction.commands))]
+            if transaction.checked and transaction.has_precedence:
+                _correct_deletions(transaction, transaction.checked, own)
+            return own
 
         return await gil.run(needs_thread, lambda: list(map(results, group, left_out)))
 
@@ -572,6 +575,26 @@ class _CheckedWrite:
             return Seen(self.id, is_delete=False, change_vector=self.vector)
         has_deleted = self.deleted_collection is not None
         return Seen(self.id, is_delete=True, change_vector=self.vector if has_deleted else "", has_deleted=has_deleted)
+
+
+def _correct_deletions(
+    transaction: Transaction, versions: CheckedVersions, results: list[CommandResult | Seen]
+) -> None:
+    """Correct the results of a session's deletions that had no document to delete.
+
+    If replication has brought the session's writes first, the writer cannot tell what they have replaced.
+    """
+    if all(command.document is not None for command in transaction.commands):
+        return
+    may_exist: dict[bytes, bool] = {}  # by key, after the transaction's commands so far
+    for position, command in enumerate(transaction.commands):
+        id_key = key(command.id)
+        had_version = command.id in versions.deleted_collections or command.id in versions.newer_entries
+        result = results[position]
+        has_deleted = command.document is None and isinstance(result, CommandResult) and result.deleted
+        if has_deleted and not may_exist.get(id_key, had_version):
+            results[position] = Seen(command.id, is_delete=True, change_vector="", has_deleted=False)
+        may_exist[id_key] = command.document is not None
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
