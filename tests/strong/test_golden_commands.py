@@ -38,6 +38,23 @@ def test_the_golden_commands_have_their_effects(name):
         assert changes == entry["changes"], entry["name"]
 
 
+def test_a_slow_author_gets_its_decision_after_that_of_another():
+    golden = json.loads(GOLDEN.read_text())
+    creation, first, _, second = golden["entries"][:4]
+    tables = {table: {} for table in (*SMALL_TABLES, *LARGE_TABLES)}
+    state = {("cluster", "topology"): golden["topology"]}
+    third = second | {"fields": first["fields"] | {"pending": 3}}
+    results = []
+    for index, entry in enumerate([creation, first, second, first, third, first], FIRST_INDEX):
+        view = View(tables, state, None, 1)
+        results.append(COMMANDS[entry["name"], entry["version"]].apply(view, entry["fields"], index))
+        state |= view.changes
+    _, decision, _, late_decision, _, replaced_decision = results
+    assert late_decision == decision
+    assert decision["violations"] == []
+    assert replaced_decision is None
+
+
 def test_every_command_of_strong_databases_is_golden():
     golden = {(entry["name"], entry["version"]) for entry in json.loads(GOLDEN.read_text())["entries"]}
     commands = {(name, version) for name, version in COMMANDS if name.startswith("strong.")}

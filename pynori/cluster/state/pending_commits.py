@@ -18,13 +18,14 @@ from pynori.errors import InvalidArgument, LimitExceeded, PynoriError, Unavailab
 _CONDITION_SIZE_BYTES_MAX: Final = limits.STATE_COMMAND_SIZE_BYTES_MAX - limits.KIB
 
 
-def encode_condition(changes: list[dict[str, Any]], request_id: str) -> bytes:
+def encode_condition(changes: list[dict[str, Any]], request_id: str, author_tag: str) -> bytes:
     """Return the condition of a commit. Refuse all that the cluster would, since the commit would stay pending."""
     for change in changes:
         check_key(change["key"])
         compare_exchange.check_size(change["key"], (change["value"] or "").encode())
+    fields = {"changes": changes, "request": requests.check_id(request_id), "author": author_tag}
     try:  # Proposals have the same encoding, so whatever passes here can be proposed.
-        condition = msgspec.msgpack.encode({"changes": changes, "request": requests.check_id(request_id)})
+        condition = msgspec.msgpack.encode(fields)
     except OverflowError:
         raise InvalidArgument("the index of a compare-exchange value must fit in 64 bits") from None
     if len(condition) > _CONDITION_SIZE_BYTES_MAX:

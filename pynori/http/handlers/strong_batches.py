@@ -115,7 +115,9 @@ class _StrongBatch:
         proposal = await cluster_batches.admit(request, self._commands)
         batch = await gil.run(self._is_long, partial(self._make_batch, proposal.documents))
         old_guards = await gil.run(self._is_long, partial(self._find_old_guards, proposal.documents))
-        condition = encode_condition(proposal.values, request.raft_request_id()) if proposal.values else b""
+        condition = b""
+        if proposal.values:
+            condition = encode_condition(proposal.values, request.raft_request_id(), self._state.node_tag)
         if isinstance(shard := self._opened.shard.instance, StrongShard):
             results = await self._write_on_shards(shard, batch, condition)
         elif (guards := self._parsed.guards) is None:
