@@ -66,7 +66,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
         title={`Clone ${counted(rows.length, "document")}?`}
         call={cloning}
         done={`Cloned ${counted(rows.length, "document")}.`}
-        onResult={clear}
+        onDone={clear}
       >
         <Named ids={ids} />
         <Originals database={database} ids={ids} into={clones} />
@@ -79,7 +79,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
         call={() => ({ path, body: { Commands: rows.map(deletion) } })}
         ifOutdated="Nothing was deleted, because one of the documents has changed. Clear the selection, and select them again."
         done={`Deleted ${counted(rows.length, "document")}.`}
-        onResult={clear}
+        onDone={clear}
       >
         <Named ids={ids} />
         <p class="quiet">
