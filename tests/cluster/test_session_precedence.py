@@ -259,6 +259,24 @@ def test_a_deletion_reports_whether_it_has_found_the_document(tmp_path, monkeypa
         commands = [deletion, deletion, put_command("users/1", "again"), deletion, deletion | {"Id": "users/2"}]
         results = (await save_all(a, commands))["Results"]
         assert [result.get("Deleted") for result in results] == [True, False, None, True, False]
+        assert results[-1]["ChangeVector"] is None
+
+    run(tmp_path, steps)
+
+
+def test_a_deletion_reports_a_document_that_has_arrived_after_its_check(tmp_path, monkeypatch):
+    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
+
+    async def steps(cluster):
+        a, b = await pair(cluster)
+        is_checked, may_propose = delay_proposals(a)
+        session = asyncio.create_task(save_all(a, [{"Type": "DELETE", "Id": "users/1"}]))
+        await is_checked.wait()
+        await put(b, "users/1", **USERS)
+        await until(lambda: database(a).head("users/1"))
+        pause(b)
+        may_propose.set()
+        assert (await session)["Results"][0]["Deleted"]
 
     run(tmp_path, steps)
 

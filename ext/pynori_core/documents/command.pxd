@@ -50,6 +50,7 @@ cdef enum Exactness:                   # writer/writes.pyx explains the kinds
     EXACT_NOT = 0                      # an ordinary command
     EXACT_CHECKED = 1
     EXACT_OVERWRITING = 2
+    EXACT_CHECKED_MISSING = 3          # a checked deletion whose check has found no document
 
 cdef packed struct CommandHeader:      # 40 bytes
     uint32_t size                      # of the whole record

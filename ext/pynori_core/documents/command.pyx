@@ -371,12 +371,14 @@ cdef class Batch:
             builder_return(builder)
 
     def delete(self, str id not None, str expected_change_vector=None, *, str source_change_vector=None,
-               bint exact=False, uint64_t ticks=0, str collection=None):
+               bint exact=False, uint64_t ticks=0, str collection=None, bint was_missing=False):
         """Replace a document by a tombstone; nothing happens when there is none, unless a change vector is expected.
 
         source_change_vector, exact, ticks: as in put.
         collection: that of the tombstone which an exact deletion leaves where it finds no document. One with
         ITEM_FROM_CLUSTER may go without, and then leaves none. Any other deletion spares a document that is not in it.
+        was_missing: the deletion is checked, and its check has found no document. If replication has brought its
+        tombstone first, the result then says that nothing was deleted.
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef AgreedOrder agreed
@@ -386,9 +388,14 @@ cdef class Batch:
             name = utf8_of(collection, &name_size)
         elif exact and not self.flags & ITEM_FROM_CLUSTER:
             raise ValueError("an exact deletion without precedence needs a collection")
+        if was_missing and not (exact and self.is_checked):
+            raise ValueError("only a checked deletion can have found no document")
+        cdef size_t start = self.records.size
         agreed.last_modified = ticks
         self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed if exact else NULL, NULL, 0,
                  name, <size_t>name_size)
+        if was_missing:
+            (<CommandHeader*>(self.records.data + start)).exact = EXACT_CHECKED_MISSING
 
     def delete_prefix(self, str prefix not None):
         """Delete every document whose id begins with the prefix, in any letter case, when the command is executed.

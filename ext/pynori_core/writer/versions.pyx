@@ -22,7 +22,7 @@ from pynori_core.base cimport (
     output_clear,
 )
 from pynori_core.documents cimport (
-    COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, EXACT_CHECKED, ID_KEY_SIZE_MAX, INDEX_ID,
+    COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, ID_KEY_SIZE_MAX, INDEX_ID,
     ITEM_CONFLICTED, ITEM_FLAGS_LISTS, ITEM_FLAGS_VERSION, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS,
     ITEM_INTERIM, ITEM_RESOLVED, ITEM_REVISION, TICKS_MAX, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
     VECTOR_NEWER, VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, ContentHeader,
@@ -681,7 +681,7 @@ cdef int version_of_exact(Writer* writer, const Command* command, Subject* subje
     arriving.vector = command.source
     arriving.vector_count = command.header.source_count
     arriving.last_modified = subject.last_modified
-    if command.header.exact == EXACT_CHECKED:
+    if is_checked(command):
         arriving.flags = command.header.flags & ITEM_FROM_CLUSTER
     arriving.id = command.id
     arriving.id_size = command.header.id_size

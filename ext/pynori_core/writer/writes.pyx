@@ -23,10 +23,11 @@ from pynori_core.base cimport (
     likely, max64, output_append, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXACT_CHECKED, EXPECT_ANY,
-    EXPECT_NEVER, EXPECT_NONE, INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
-    VECTOR_NEWER, Command, Item, PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add, departure_find,
-    departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
+    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXACT_CHECKED, EXACT_CHECKED_MISSING,
+    EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX,
+    VECTOR_EQUAL, VECTOR_NEWER, Command, Item, PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add,
+    departure_find, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set,
+    vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -134,7 +135,7 @@ cdef inline Origin origin_of(const Command* command) noexcept nogil:
 
 
 cdef inline bint is_checked(const Command* command) noexcept nogil:
-    return command.header.exact == EXACT_CHECKED
+    return command.header.exact in (EXACT_CHECKED, EXACT_CHECKED_MISSING)
 
 
 cdef bint has_seen_all(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
@@ -223,6 +224,12 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
     cdef Subject subject
     cdef int vector_count
     cdef int code = subject_start(writer, command, &subject)
+    if code == OK and unlikely(command.header.exact == EXACT_CHECKED_MISSING) and subject.found:
+        # If replication has brought this deletion, its tombstone does not show that it had no document.
+        code = subject_has_seen(writer, &subject, command.source, <int>command.header.source_count)
+        if code != E_NOT_FOUND:
+            return result_nothing(command, results) if code == OK else code
+        code = OK
     if code == OK and unlikely(is_checked(command)):
         if subject.exists or subject.conflicted:
             if not has_seen_all(writer, command, &subject):

@@ -429,10 +429,7 @@ class ClusterTransactions(Part):
         written = iter((await self._database.submit_accepted(batch))[first:])
 
         def results(transaction: Transaction, seen: dict[int, Seen]) -> list[CommandResult | Seen]:
-            own = [seen.get(place) or next(written) for place in range(len(transaction.commands))]
-            if transaction.checked and transaction.has_precedence:
-                _correct_deletions(transaction, transaction.checked, own)
-            return own
+            return [seen.get(place) or next(written) for place in range(len(transaction.commands))]
 
         return await gil.run(needs_thread, lambda: list(map(results, group, left_out)))
 
@@ -501,19 +498,21 @@ class ClusterTransactions(Part):
     def _add_with_precedence(self, batch: Batch, transaction: Transaction, versions: CheckedVersions) -> None:
         """Add the commands of a session. A deletion leaves a tombstone even if no document was found for it."""
         batch.flags = Flag.FROM_CLUSTER
-        written_keys = set()
+        exists: dict[bytes, bool] = {}  # by key, after the transaction's commands so far
         for number, command in enumerate(transaction.commands, transaction.first):
             id_key = key(command.id)
             collection = versions.deleted_collections.get(command.id)
             own_entries = self._vector_of(transaction, number)
-            if command.document is None and collection is None and id_key not in written_keys:
+            if command.document is None and collection is None and id_key not in exists:
                 # The next document of this id inherits the vector. It has no guard, so it should not inherit `TRXN`.
                 own_entries = f"RAFT:{number}-{self._topology.group_id}"
-            written_keys.add(id_key)
+            was_missing = not exists.get(id_key, collection is not None)
+            exists[id_key] = command.document is not None
             vector = merge_vectors(versions.vector_of(command.id), own_entries)
             agreed: dict[str, Any] = {"source_change_vector": vector, "exact": True, "ticks": transaction.ticks}
             if command.document is None:
-                batch.delete(command.id, collection=collection or self._last_collection(command.id), **agreed)
+                collection = collection or self._last_collection(command.id)
+                batch.delete(command.id, collection=collection, was_missing=was_missing, **agreed)
             else:
                 batch.put(command.id, command.document.encode(), **agreed)
 
@@ -575,26 +574,6 @@ class _CheckedWrite:
             return Seen(self.id, is_delete=False, change_vector=self.vector)
         has_deleted = self.deleted_collection is not None
         return Seen(self.id, is_delete=True, change_vector=self.vector if has_deleted else "", has_deleted=has_deleted)
-
-
-def _correct_deletions(
-    transaction: Transaction, versions: CheckedVersions, results: list[CommandResult | Seen]
-) -> None:
-    """Correct the results of a session's deletions that had no document to delete.
-
-    If replication has brought the session's writes first, the writer cannot tell what they have replaced.
-    """
-    if all(command.document is not None for command in transaction.commands):
-        return
-    may_exist: dict[bytes, bool] = {}  # by key, after the transaction's commands so far
-    for position, command in enumerate(transaction.commands):
-        id_key = key(command.id)
-        had_version = command.id in versions.deleted_collections or command.id in versions.newer_entries
-        result = results[position]
-        has_deleted = command.document is None and isinstance(result, CommandResult) and result.deleted
-        if has_deleted and not may_exist.get(id_key, had_version):
-            results[position] = Seen(command.id, is_delete=True, change_vector="", has_deleted=False)
-        may_exist[id_key] = command.document is not None
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
