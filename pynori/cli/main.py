@@ -13,6 +13,8 @@ from pathlib import Path
 
 import click
 
+from pynori import __version__
+
 # subcommand -> (module of pynori.cli, line of help), in the order of the help text
 VERBS: dict[str, tuple[str, str]] = {
     "serve": ("serve", "Run the server."),
@@ -81,6 +83,7 @@ class Verbs(click.Group):
 
 
 @click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
+@click.version_option(__version__, message="pynori %(version)s")
 def cli() -> None:
     """Pynori, a distributed document database.
 

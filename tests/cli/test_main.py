@@ -68,6 +68,10 @@ def test_options_and_version_as_json() -> None:
     assert all(f"--{spelling}" in text for option in OPTIONS for spelling in option.spellings)
 
 
+def test_the_version_option_prints_the_first_line_of_the_subcommand() -> None:
+    assert pynori("--version").stdout.splitlines() == pynori("version").stdout.splitlines()[:1]
+
+
 def test_routes_lists_the_table() -> None:
     """Every route of the server is listed."""
     result = json.loads(pynori("routes", "--json").stdout)
