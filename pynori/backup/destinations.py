@@ -71,7 +71,7 @@ class Folder(Destination):
         with _failures("write", path):
             _make_folder(path.parent)
             unfinished.unlink(missing_ok=True)
-            file = os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o640), "wb")
+            file = os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
         try:
             yield cast(BinaryIO, Sink(_failures("write", path)(file.write)))
             with _failures("write", path):
@@ -114,7 +114,7 @@ class Folder(Destination):
 def _make_folder(path: Path) -> None:
     if not filesystem.is_dir(path):
         _make_folder(path.parent)
-        path.mkdir(exist_ok=True)
+        path.mkdir(0o700, exist_ok=True)
         sync_directory(path.parent)
 
 

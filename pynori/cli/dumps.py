@@ -22,14 +22,13 @@ from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of
 from pynori.dumps.result import KINDS
-from pynori.errors import Corrupt, InvalidArgument
+from pynori.errors import InvalidArgument
 from pynori.importer.rows import BrokenFile
 from pynori.importer.source import PulledStream, peeked, unpacked
 from pynori.runtime.files.encodings import evident_encoding
 from pynori.runtime.reporting.log import one_line
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key, key_in
-from pynori.security.sealed import MAGIC, is_sealed, read_sealed
 
 if TYPE_CHECKING:
     from pynori.embed.dumps import OpenFolder
@@ -46,7 +45,7 @@ _OPTIONS = (
     click.option(
         "--script",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="Dumps: a JavaScript file that transforms each document.",
+        help="Dumps: a JavaScript file that transforms each document, with its revisions and conflicts.",
     ),
     click.option("--dump-key-file", type=KEY_FILE, help="Dumps: the key that encrypts the file."),
 )
@@ -92,9 +91,21 @@ def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFo
         yield folder
 
 
+def dump_key(given: Mapping[str, Any]) -> Key | None:
+    try:
+        return key_in(given.get("dump_key_file"))
+    except InvalidArgument as error:
+        raise click.UsageError(str(error)) from None
+
+
 def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
     """Convert the command's options to the JSON that a server's import and export take."""
-    options: dict[str, Any] = {"SkipRevisionCreation": True, "Collections": [collection] if collection else []}
+    options: dict[str, Any] = {
+        "SkipRevisionCreation": True,
+        "Collections": [collection] if collection else [],
+        "IncludeSecrets": bool(given.get("include_secrets")),
+        "TransformVersions": True,
+    }
     if given.get("gzip"):
         options["CompressionAlgorithm"] = "Gzip"
     try:
@@ -103,7 +114,7 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
         if given.get("script"):
             script = given["script"].read_bytes()
             options["TransformScript"] = script.decode(evident_encoding(script) or "utf-8").lstrip("\ufeff")
-        if key := key_in(given.get("dump_key_file")):
+        if key := dump_key(given):
             options["EncryptionKey"] = key.text()
     except InvalidArgument as error:
         raise click.UsageError(str(error)) from None
@@ -170,9 +181,9 @@ class RemoteDump:
             return piece
 
         with self._explained():
-            start, dump = peeked(io.BufferedReader(PulledStream(copy_piece)), len(MAGIC))
+            _, dump = peeked(io.BufferedReader(PulledStream(copy_piece)), 1)  # This sends the request.
             if not self._client.had_end_mark:
-                _require_end(start, dump, DumpOptions.from_json(options).key)
+                _require_end(dump)
             file.writelines(pieces)
 
     @contextmanager
@@ -193,19 +204,12 @@ class RemoteDump:
         return result_of(self._client, {"OperationId": self._id}, *paths)
 
 
-def _require_end(start: bytes, dump: IO[bytes], key: Key | None) -> None:
-    """Read a dump that begins with `start`, and raise BrokenFile unless its encryption, compression and JSON end."""
-    if key is not None and not is_sealed(start):
-        if len(start) < len(MAGIC):
-            raise BrokenFile("the dump is truncated")
-        return  # RavenDB has encrypted it, in a format that only RavenDB reads
+def _require_end(dump: IO[bytes]) -> None:
+    """Read a dump, and raise BrokenFile unless its compression and its JSON end."""
     last = b""
-    try:
-        text = unpacked(dump if key is None else read_sealed(dump, key, "the dump"))
-        while piece := text.read(limits.CHUNK_SIZE_BYTES):
-            last = piece.rstrip() or last
-    except Corrupt as error:
-        raise BrokenFile(str(error)) from None
+    text = unpacked(dump)
+    while piece := text.read(limits.CHUNK_SIZE_BYTES):
+        last = piece.rstrip() or last
     if not last.endswith(b"}"):
         raise BrokenFile("the dump is truncated")
 

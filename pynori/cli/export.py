@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, nullcontext
+from contextlib import ExitStack, closing
+from difflib import get_close_matches
 from itertools import chain
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, TypeAlias
 
 import click
 import msgspec
@@ -16,21 +17,33 @@ import msgspec
 from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.files import write_lines
-from pynori.cli.outputs import whole_file
+from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
-from pynori.client.http import HttpClient, RequestFailed, database_path
+from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.importer.extensions import extension_kind
 from pynori.letters import to_lower
+from pynori.text.filters import lower
+
+if TYPE_CHECKING:
+    from pynori.embed.dumps import OpenFolder
 
 _NO_EVIDENT_END = (
     "an incomplete export would go unnoticed: JSON lines have no end, and the response came through a proxy without "
-    "an end mark. The server is older than 0.4.0, or the proxy drops Pynori-End-Mark. "
+    "an end mark. The proxy drops Pynori-End-Mark. "
     "Use --format dump, --documents-only, or the server's own address."
 )
+
+
+class _Served(NamedTuple):
+    client: HttpClient
+    name: str
+
+
+Source: TypeAlias = "_Served | OpenFolder"
 
 
 class _Metadata(msgspec.Struct):
@@ -58,7 +71,13 @@ class _Document(msgspec.Struct):
     help="A dump is in RavenDB's format and includes indexes.  [default: dump for *.ravendbdump, else jsonl]",
 )
 @click.option("--gzip", is_flag=True, help="Dumps: compress with gzip instead of zstd, for older versions of RavenDB.")
+@click.option(
+    "--include-secrets",
+    is_flag=True,
+    help="Dumps: also export connection strings, with their passwords, and the tasks that use them.",
+)
 @dumps.dump_options
+@with_protection
 @URL
 def command(
     database: str | None, collection: str | None, output: Path | None, url: str, documents_only: bool = False,
@@ -70,22 +89,29 @@ def command(
     pynori export --database shop --output shop.jsonl
     pynori export --database shop --collection Orders | gzip > orders.jsonl.gz
     pynori export --folder shop --output shop.ravendbdump
+
+    Only you can read the file. An encrypted database needs --output-key-file or --in-the-clear.
     """
     dumps.check_target(database, given)
     is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
     if not is_dump:
-        dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip"), "JSON lines. Add --format dump.")
+        dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip", "include_secrets"), "JSON lines. Add --format dump.")
     elif output is None and sys.stdout.isatty():
         raise click.UsageError("a dump is binary and cannot go to a terminal. Name a file with --output.")
     elif documents_only:
         dumps.refuse_options(given, ["only"], "--documents-only")
         given["only"] = "Documents"
     try:
-        with nullcontext(sys.stdout.buffer) if output is None else whole_file(output) as file:
+        with ExitStack() as stack:
+            source = _open_source(stack, database, url, is_dump, given)
+            key = output_key(_is_encrypted(source), dumps.dump_key(given))
+            if collection is not None:
+                _require_collection(source, collection)
+            file = stack.enter_context(open_output(output, key))
             if is_dump:
-                result = _write_dump(file, database, url, dumps.options_json(given, collection), given)
+                result = _write_dump(file, source, dumps.options_json(given | {"dump_key_file": None}, collection))
             else:
-                summary = _write_lines(file, database, url, collection, documents_only, given)
+                summary = _write_lines(file, source, collection, documents_only)
     except BrokenFile as error:
         end(exit_codes.FAILED, f"the server's response is incomplete: {error}")
     except BrokenPipeError:
@@ -99,25 +125,44 @@ def command(
     say(summary)
 
 
-def _write_dump(
-    file: BinaryIO, database: str | None, url: str, options: bytes, given: dict[str, Any]
-) -> dict[str, Any]:
+def _open_source(stack: ExitStack, database: str | None, url: str, is_dump: bool, given: dict[str, Any]) -> Source:
     if database is None:
-        with dumps.folder_at(given) as folder:
-            file.writelines(folder.export_dump(DumpOptions.from_json(options), counted := DumpResult()))
-        result = counted.to_json()
+        return stack.enter_context(dumps.folder_at(given))
+    timeout_ms = limits.DUMP_ANSWER_WAIT_MS if is_dump else limits.CLIENT_TIMEOUT_MS
+    return _Served(stack.enter_context(server_at(node_with(url, database), timeout_ms)), database)
+
+
+def _is_encrypted(source: Source) -> bool:
+    if not isinstance(source, _Served):
+        return source.database.options.key is not None
+    if not source.client.is_secure:  # Only a secured server encrypts.
+        return False
+    return bool(source.client.get_json(with_query("/databases", name=source.name)).get("IsEncrypted"))
+
+
+def _require_collection(source: Source, collection: str) -> None:
+    """End the program unless the database has a collection of this name, or once had documents in one."""
+    if isinstance(source, _Served):
+        path = database_path(source.name, "/collections/stats", {"includeEmpty": "true"})
+        names = list(source.client.get_json(path)["Collections"])
     else:
-        with server_at(node_with(url, database), limits.DUMP_ANSWER_WAIT_MS) as client:
-            remote = dumps.RemoteDump(client, database)
-            remote.receive(file, options)
-            result = remote.result()
-    file.flush()
-    return result
+        with closing(source.database.snapshot()) as snapshot:
+            names = [name for name, *_ in snapshot.collections()]
+    if lower(collection) not in map(lower, names):
+        advice = "".join(f" Did you mean '{name}'?" for name in get_close_matches(collection, names, 1))
+        end(exit_codes.NOT_FOUND, f"there is no collection '{collection}', so nothing was exported.{advice}")
 
 
-def _write_lines(
-    file: BinaryIO, database: str | None, url: str, collection: str | None, documents_only: bool, given: dict[str, Any]
-) -> str:
+def _write_dump(file: BinaryIO, source: Source, options: bytes) -> dict[str, Any]:
+    if isinstance(source, _Served):
+        remote = dumps.RemoteDump(source.client, source.name)
+        remote.receive(file, options)
+        return remote.result()
+    file.writelines(source.export_dump(DumpOptions.from_json(options), counted := DumpResult()))
+    return counted.to_json()
+
+
+def _write_lines(file: BinaryIO, source: Source, collection: str | None, documents_only: bool) -> str:
     """Export a database as JSON lines, and return the summary to print once the file is complete."""
     carried = 0
 
@@ -127,20 +172,21 @@ def _write_lines(
         return line
 
     with ExitStack() as stack:
-        if database is None:
+        if isinstance(source, _Served):
+            statistics = source.client.get_json(database_path(source.name, "/stats"))
+            conflict_count = statistics.get("CountOfDocumentsConflicts")
+            read = _everything if not documents_only and _carries(statistics) else _documents
+            lines = read(source.client, source.name, collection)
+        else:
             from pynori.documents.export.writing import exported_text
 
-            opened = stack.enter_context(dumps.folder_at(given)).database
-            snapshot, conflicts = stack.enter_context(closing(opened.snapshot())), opened.conflict_count
+            conflict_count = source.database.conflict_count
+            snapshot = stack.enter_context(closing(source.database.snapshot()))
             lines = exported_text(snapshot, collection or "", True, not documents_only)
-        else:
-            client = stack.enter_context(server_at(node_with(url, database)))
-            statistics = client.get_json(database_path(database, "/stats"))
-            read = _everything if not documents_only and _carries(statistics) else _documents
-            lines, conflicts = read(client, database, collection), statistics.get("CountOfDocumentsConflicts")
+        if conflict_count and documents_only:
+            why = f"--documents-only would leave out the documents in conflict, and this database has {conflict_count}"
+            end(exit_codes.CONFLICT, f"{why}. Resolve them, or export without that option.")
         count = write_lines(file, map(counted, lines))
-    if conflicts and documents_only:
-        say(f"Warning: --documents-only leaves out documents in conflict, and this database has {conflicts}.")
     return f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
 
 
@@ -152,7 +198,7 @@ def _carries(statistics: dict[str, object]) -> bool:
 def _everything(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:
     """Yield the lines of a server's full export, which includes extensions.
 
-    RavenDB lacks that route, so for such a server only the documents are exported.
+    RavenDB lacks that route, so such a server is refused.
     """
     begun = bytearray()
     try:
@@ -169,14 +215,10 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
     except RequestFailed as error:
         if not error.wire_name.endswith("RouteNotFoundException"):
             raise
-        say("This server exports only documents as JSON lines. For conflicts and extensions, use --format dump.")
-        yield from _documents(client, database, collection)
-        return
+        why = "this server cannot export its conflicts and extensions as JSON lines"
+        end(exit_codes.FAILED, f"{why}. Use --format dump, or --documents-only.")
     if begun:
         raise BrokenFile("it ends in the middle of a line")
-    if not client.had_end_mark:
-        # An older server cuts a stream when it stops or the caller loses its permission. This request then fails too.
-        client.get_json(database_path(database, "/stats"))
 
 
 def _documents(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:

@@ -1,8 +1,9 @@
-"""`pynori key`: make a key, or give a data directory another master key."""
+"""`pynori key`: make a key, decrypt an output, or give a data directory another master key."""
 
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 
 import click
@@ -11,17 +12,19 @@ from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import given_key, key_option
+from pynori.cli.outputs import open_output
 from pynori.cli.terminal import end, say
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system.host import sync_file
 from pynori.security.key_ring import KEYS, KeyRing, has_ring
 from pynori.security.keys import Key
+from pynori.security.sealed import read_sealed
 from pynori.server.process.data_directory import DataDirectory
 
 
 @click.group
 def command() -> None:
-    """Create encryption keys, and change a master key."""
+    """Create encryption keys, decrypt an output, and change a master key."""
 
 
 @command.command
@@ -36,6 +39,18 @@ def new(file: Path) -> None:
         sync_file(out.fileno())
         sync_directory(file.parent)
     say(f"{file}: keep a copy in a safe place. Nobody can read the data without the key.")
+
+
+@command.command
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@key_option("--key-file", "The key that was given as --output-key-file.", required=True)
+@click.option("--output", "-o", type=click.Path(dir_okay=False, path_type=Path), help="Write here, and not to stdout.")
+def decrypt(file: Path, output: Path | None) -> None:
+    """Decrypt a FILE that `export`, `query` or `salvage` has encrypted."""
+    key = given_key("--key-file")
+    assert key is not None
+    with using(file), file.open("rb") as sealed, open_output(output, None) as plain:
+        shutil.copyfileobj(read_sealed(sealed, key, "it"), plain)
 
 
 @command.command("change-master")

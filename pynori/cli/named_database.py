@@ -13,6 +13,8 @@ from pynori.cli.files import require_owner
 from pynori.cli.keys import key_of
 from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
+from pynori.client.backend import ServerBackend
+from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
 
 CODES = {
@@ -38,6 +40,12 @@ def database_at(
         key = find_key(Path(place))
         with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **credentials) as opened:
             yield opened
+
+
+def is_encrypted_at(place: str, opened: pynori.Database) -> bool:
+    """Return whether the database that `database_at(place)` has opened is encrypted."""
+    backend = opened.backend
+    return backend.is_encrypted() if isinstance(backend, ServerBackend) else is_encrypted(Path(place))
 
 
 @contextmanager

@@ -14,9 +14,10 @@ import msgspec
 from pynori.cli import exit_codes
 from pynori.cli.files import DIRECTORY, environments, using, write_lines
 from pynori.cli.keys import key_of, with_keys
-from pynori.cli.outputs import whole_file
+from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.terminal import say, show
 from pynori.runtime.files import filesystem
+from pynori.security.keys import Key
 
 LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 
@@ -25,6 +26,7 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 @DIRECTORY
 @click.option("--out", required=True, type=click.Path(path_type=Path), help="The output file or folder.")
 @with_keys
+@with_protection
 def command(directory: Path, out: Path) -> None:
     """Recover every document whose pages are intact, without writing to DIRECTORY.
 
@@ -40,22 +42,24 @@ def command(directory: Path, out: Path) -> None:
     FILE.state.jsonl         has values of the cluster's state
 
     \b
-    The files are not encrypted, even if the database is.
+    An encrypted database needs --output-key-file or --in-the-clear.
     Exit codes: 0 nothing is lost, 8 documents are lost, 1 the files cannot be read.
     """
     found = environments(directory)
     into_folder = filesystem.is_dir(out) or len(found) != 1 or found[0] != directory
+    with using(directory):
+        key = output_key(any(key_of(folder) is not None for folder in found))
     complete = True
     for environment in found:
         target = out / f"{environment.name}.jsonl" if into_folder else out
         with using(environment):
-            target.parent.mkdir(parents=True, exist_ok=True)
-            complete = salvage(environment, target) and complete
+            target.parent.mkdir(0o700, parents=True, exist_ok=True)
+            complete = salvage(environment, target, key) and complete
     sys.exit(exit_codes.DONE if complete else exit_codes.PARTLY_DONE)
 
 
-def salvage(environment: Path, target: Path) -> bool:
-    """Write what is left of one environment. Returns whether nothing is lost."""
+def salvage(environment: Path, target: Path, key: Key | None = None) -> bool:
+    """Write what is left of one environment, encrypted if there is a key. Returns whether nothing is lost."""
     from pynori_core.tools import Salvage
 
     from pynori.documents.export.writing import salvage_doubts, salvaged_lines
@@ -74,10 +78,11 @@ def salvage(environment: Path, target: Path) -> bool:
                 lines.append(f"document {id}, etag {etag}, is one of several versions in conflict")
         lines += salvage_doubts(wreck)
         documents = (json for _, _, json, _ in wreck.documents())
-        carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck)))) - count
-        outdated = write(beside(target, "outdated.jsonl"), (json for _, _, json, _ in wreck.documents(outdated=True)))
-        values = write(beside(target, "state.jsonl"), map(state_line, wreck.state()))
-    write(beside(target, "lost.txt"), (line.encode("utf-8") for line in losses + lines))
+        carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck))), key) - count
+        old_versions = (json for _, _, json, _ in wreck.documents(outdated=True))
+        outdated = write(beside(target, "outdated.jsonl"), old_versions, key)
+        values = write(beside(target, "state.jsonl"), map(state_line, wreck.state()), key)
+    write(beside(target, "lost.txt"), (line.encode("utf-8") for line in losses + lines), key)
     for line in losses[:LOSSES_SHOWN_MAX]:
         show(f"{environment}: {line}")
     if len(losses) > LOSSES_SHOWN_MAX:
@@ -105,11 +110,11 @@ def state_line(entry: tuple[str, bytes, bytes]) -> bytes:
     return msgspec.json.encode({"tree": tree, "key": key.decode("utf-8", "replace"), "value": shown})
 
 
-def write(path: Path, lines: Iterable[bytes]) -> int:
+def write(path: Path, lines: Iterable[bytes], key: Key | None) -> int:
     """Write a file of these lines, and return their number. Without lines, the path stays as it is."""
     lines = iter(lines)
     first = next(lines, None)
     if first is None:
         return 0
-    with whole_file(path) as file:
+    with open_output(path, key) as file:
         return write_lines(file, chain((first,), lines))

@@ -181,8 +181,13 @@ class ItemExport:
     def _revision(self, row: StreamItem, renamed_to: str | None) -> Iterable[bytes]:
         if not self._options.has_collection(renamed_to or row.collection):
             return [b""]
-        json = with_metadata(row.json, {RENAMED_TO: renamed_to}) if renamed_to else row.json
-        self._result.count("RevisionDocuments", 1, len(json))
+        self._result.count("RevisionDocuments", 1, len(row.json))
+        json = self._selection.transform_version(row.id, row.json)
+        if json is None:
+            self._result.skip("RevisionDocuments")
+            return [b""]
+        if renamed_to:
+            json = with_metadata(json, {RENAMED_TO: renamed_to})
         if "HasAttachments" in row.flags or CONTENT_MARK in json:
             return self._with_contents("RevisionDocuments", metadata_of(json), json)
         return [b"," + json]
@@ -202,6 +207,12 @@ class ItemExport:
     def conflicts(self) -> Iterator[bytes]:
         for head in heads_of(self._snapshot, VERSION):
             json = version_json(self._snapshot, head)
+            if json is not None and self._options.has_collection(head.collection):
+                json = self._selection.transform_version(head.id, json)
+                if json is None:
+                    self._result.skip("Conflicts")
+                    yield b""
+                    continue
             piece = self._version("Conflicts", head, Id=head.id, Doc=msgspec.Raw(json or b"null"))
             yield piece
             newest = self._snapshot.newest(head.id)

@@ -27,6 +27,7 @@ from pynori.documents.names import find_named
 from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
 from pynori.dumps.elements import RENAMED_TO, ConflictVersion, Tombstone, decoded, metadata_of
 from pynori.dumps.import_contents import ContentImport
+from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
 from pynori.text.filters import lower
@@ -59,6 +60,7 @@ class VersionImport:
     def __init__(self, writes: Writes, contents: ContentImport) -> None:
         self._writes = writes
         self._contents = contents
+        self._selection = Selection(writes.database, writes.options, writes.result.clock)
         self._revisions: list[tuple[str, bytes]] = []  # ids and items of the next frame
         self._revisions_bytes = 0
         self._begun: set[str] = set()  # ids in conflict of which one version is stored
@@ -78,6 +80,10 @@ class VersionImport:
             return
         if not self._takes("RevisionDocuments", json, metadata.collection_renamed_to or metadata.collection_name):
             return
+        if (transformed := self._selection.transform_version(metadata.id, json)) is None:
+            self._writes.result.skip("RevisionDocuments")
+            return
+        json = transformed
         if metadata.collection_renamed_to:
             json = with_metadata(json, {RENAMED_TO: None})
         self._writes.require_accepted(metadata.id)
@@ -122,6 +128,9 @@ class VersionImport:
         if not self._takes("Conflicts", text, collection):
             return
         json = None if bytes(version.doc) == b"null" else bytes(version.doc)
+        if json is not None and (json := self._selection.transform_version(version.id, json)) is None:
+            self._writes.result.skip("Conflicts")
+            return
         for attachment in (json and metadata_of(json).attachments) or ():
             what = f"attachment '{attachment.name}' of '{version.id}'"
             self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")

@@ -36,6 +36,8 @@ class _Given(msgspec.Struct, rename="pascal"):
     remove_analyzers: bool | None = None
     skip_revision_creation: bool | None = None
     transform_script: str | None = None
+    transform_versions: bool | None = None
+    include_secrets: bool | None = None
     encryption_key: str | None = None
     compression_algorithm: str | None = None
     max_read_ops_per_second: int | None = None
@@ -55,6 +57,9 @@ class DumpOptions:
     remove_analyzers: bool = False
     skip_revision_creation: bool = False
     script: str = ""
+    # The defaults of the next two are RavenDB's behaviour. The command line and the Studio send the opposite.
+    transforms_versions: bool = False  # The script also runs on revisions and on versions in conflict.
+    include_secrets: bool = True  # An export has the connection strings, and the tasks that use them.
     key: Key | None = None
     is_gzip: bool = False
     items_per_s_max: int = 0  # 0: no bound
@@ -97,6 +102,8 @@ class DumpOptions:
             remove_analyzers=bool(given.remove_analyzers),
             skip_revision_creation=bool(given.skip_revision_creation),
             script=(given.transform_script or "").strip(),
+            transforms_versions=bool(given.transform_versions),
+            include_secrets=given.include_secrets is not False,
             key=Key(given.encryption_key, "'EncryptionKey'") if given.encryption_key else None,
             is_gzip=compression == "gzip",
             items_per_s_max=given.max_read_ops_per_second or 0,

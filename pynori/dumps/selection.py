@@ -11,7 +11,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.export.versions import with_metadata
 from pynori.documents.time_rules import ticks_of_due_date
-from pynori.dumps.elements import Metadata
+from pynori.dumps.elements import Metadata, metadata_of
 from pynori.dumps.options import DumpOptions
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import ScriptOutcome, document_input
@@ -65,6 +65,17 @@ class Selection:
             for (metadata, _), new_json in zip(chunk, fast_results, strict=True):
                 json = new_json or _document_of(metadata.id, next(outcomes))
                 yield metadata, json and _with_identity(json, metadata)
+
+    def transform_version(self, id: str, json: bytes) -> bytes | None:
+        """Return a revision or a version in conflict as the options want it, or None if the script throws 'skip'."""
+        if not (self._options.script and self._options.transforms_versions):
+            return json
+        metadata = metadata_of(json)
+        if metadata.has_flag("DeleteRevision"):  # It has no content.
+            return json
+        metadata.id = id
+        [(_, transformed)] = self.transformed([(metadata, json)])
+        return transformed
 
 
 def _refuse_load(id: str) -> bytes | None:

@@ -93,5 +93,61 @@ def test_an_encrypted_folder_leaves_nothing_readable(run, tmp_path: Path) -> Non
     rows.write_bytes(gzip.compress(f'[{{"n":2}},{{"n":1}},{own},{own}]'.encode()))
     said = run(f"import {rows} {target} --collection {MARKER}").output
     assert "2 rows are known" in said and f"{MARKER}/own" in said
-    assert run("export --folder vault --key-file key").output.count('"n":') == 2
+    assert run("export --folder vault --key-file key --in-the-clear").output.count('"n":') == 2
     assert "--key-file" in run("export --folder vault", 1).output
+
+
+@pytest.mark.parametrize("name", ["out.jsonl", "out.ravendbdump"])
+def test_a_misspelt_collection_replaces_no_export(run, new, name: str) -> None:
+    """A collection that has been emptied is still known."""
+    served = new()
+    with pynori.open("shop") as folder, pynori.open(f"{served.url}/{served.name}") as remote:
+        for db in (folder, remote):
+            db.collection("Orders").put({"n": 1})
+            db.collection("Jobs").put({}, id="jobs/1")
+            db.delete("jobs/1")
+    for source in ("--folder shop", f"--database {served.name}"):
+        run(f"export {source} --collection orders -o {name}")
+        earlier = Path(name).read_bytes()
+        assert "Did you mean 'Orders'?" in run(f"export {source} --collection Order -o {name}", 5).output
+        assert Path(name).read_bytes() == earlier
+        run(f"export {source} --collection Jobs -o {name}")
+
+
+def test_passwords_are_exported_only_on_request(run, new) -> None:
+    served, copy = new(), new()
+    string = {"Type": "Sql", "Name": "pg", "FactoryName": "Npgsql", "ConnectionString": f"Host=db;Password={MARKER}"}
+    served.call("PUT", "admin/connection-strings", json=string)
+    for option, has_password in (("", False), ("--include-secrets", True)):
+        run(f"export --database {served.name} -o out.ravendbdump --gzip {option}")
+        assert (MARKER.encode() in gzip.decompress(Path("out.ravendbdump").read_bytes())) == has_password
+        run(f"import out.ravendbdump --database {copy.name}")
+        assert ("pg" in copy.record()["SqlConnectionStrings"]) == has_password
+    assert MARKER.encode() in gzip.decompress(served.export(CompressionAlgorithm="Gzip"))  # as in RavenDB
+
+
+def test_a_script_covers_revisions_and_conflicts(run, new) -> None:
+    """Both in an export and in an import. A deleted document has revisions too."""
+    served, copy = new(), new()
+    served.call("POST", "admin/revisions/config", json={"Default": {"MinimumRevisionsToKeep": 9}})
+    with pynori.open(f"{served.url}/{served.name}") as db:
+        for id, age in (("users/1", 1), ("users/1", 2), ("users/2", 1)):
+            db.put(id, {"ssn": MARKER, "age": age, "@metadata": {"@collection": "Users"}})
+        db.delete("users/2")
+    version = {"Id": "torn", "Collection": "Things", "LastModified": "2020-01-02T03:04:05.1234567Z"}
+    vectors = (f"{tag}:1-{tag * 21}A" for tag in "BC")
+    versions = [
+        version | {"ChangeVector": vector, "Doc": document("torn", ssn=MARKER, side=vector)} for vector in vectors
+    ]
+    served.load(dump_of(Conflicts=versions))
+    Path("a.js").write_text("delete this.ssn")
+    run(f"export --database {served.name} -o masked.ravendbdump --gzip --script a.js")
+    text = gzip.decompress(Path("masked.ravendbdump").read_bytes())
+    assert MARKER.encode() not in text and len(json.loads(text)["RevisionDocuments"]) >= 4
+    assert len(json.loads(text)["Conflicts"]) == 2
+    run(f"export --database {served.name} -o all.ravendbdump")
+    run(f"import all.ravendbdump --database {copy.name} --script a.js")
+    assert [revision["age"] for revision in copy.revisions("users/1")] == [2, 1]
+    assert len(copy.versions("torn")) == 2
+    assert MARKER.encode() not in gzip.decompress(copy.export(CompressionAlgorithm="Gzip"))
+    assert "in conflict" in run(f"export --database {served.name} --documents-only", 6).output

@@ -23,13 +23,17 @@ MEASURED = (("Documents", "document", 1), ("Tombstones", "tombstone", 1), ("Revi
 
 
 def statistics(request: Request) -> Response:
-    """Return the number of documents in each collection."""
+    """Return the number of documents in each collection. With `includeEmpty`, also list those that once had some."""
     database = request.open_database().database
+    counts = database.collections()
+    if request.flag("includeempty"):
+        with closing(database.snapshot()) as snapshot:
+            counts = {name: count for name, count, *_ in snapshot.collections()}
     return json_response(
         {
             "CountOfDocuments": database.document_count(),
             "CountOfConflicts": database.conflict_count,
-            "Collections": database.collections(),
+            "Collections": counts,
         }
     )
 

@@ -59,7 +59,8 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
 CODE = ("Analyzers", "Sorters")
 STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
 ETL_KINDS = {kind.list_name: kind for kind in KINDS}
-FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES, *ETL_KINDS)
+WITH_SECRETS = (REPLICATIONS, *STRING_TYPES, *ETL_KINDS)  # A task cannot be stored without its connection string.
+FOR_OPERATORS = ("LockMode", *WITH_SECRETS)
 NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
@@ -76,7 +77,9 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
         what = f"'{field}' of the record"
         if not is_set(field, value) or value == DEFAULTS.get(field) or not options.has_record_part(option_of(field)):
             continue
-        if not options.is_admin:
+        if field in WITH_SECRETS and not options.include_secrets:
+            result.skip(KIND)
+        elif not options.is_admin:
             result.leave_out(KIND, what, "only a database admin may export it")
         elif field in STRING_TYPES and not options.is_operator:
             result.leave_out(KIND, what, "it may contain passwords, which only an operator may export")

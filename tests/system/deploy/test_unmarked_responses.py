@@ -1,7 +1,6 @@
 """A cut response without an end mark is noticed behind nginx, which speaks HTTP/1.0 and ends it in good order."""
 
 import gzip
-import io
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -15,8 +14,6 @@ from pynori import errors
 from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from pynori.runtime.files.zstd import zstd
-from pynori.security.keys import key_in
-from pynori.security.sealed import SealedWriter
 from tests.ports import free_port
 from tests.system.deploy.test_deploy import fetch, needs, started
 from tests.waiting import wait_until
@@ -75,24 +72,17 @@ def export(url: str, output: Path, *words: str) -> Result:
     return CliRunner().invoke(cli, command, catch_exceptions=False)
 
 
-@pytest.mark.parametrize("form", ["gzip", "zstd", "encrypted"])
+@pytest.mark.parametrize("form", ["gzip", "zstd"])
 def test_a_cut_dump_is_not_kept(server, tmp_path: Path, form: str) -> None:
-    output, words = tmp_path / "shop.ravendbdump", []
+    output = tmp_path / "shop.ravendbdump"
     dump = gzip.compress(DUMP) if form == "gzip" else zstd.compress(DUMP)
-    if form == "encrypted":
-        key_path, sealed = tmp_path / "key", io.BytesIO()
-        key_path.write_bytes(bytes(range(32)))
-        key_path.chmod(0o600)
-        with SealedWriter(sealed, key_in(key_path)) as writer:
-            writer.write(dump)
-        dump, words = sealed.getvalue(), [f"--dump-key-file={key_path}"]
     for size in (0, 1, 20, len(dump) // 2, len(dump) - 1):
         server.bodies["export"] = dump[:size]
-        result = export(server.proxy_url, output, *words)
+        result = export(server.proxy_url, output)
         assert result.exit_code == exit_codes.FAILED and "incomplete" in result.stderr
         assert not output.exists()
     server.bodies["export"] = dump
-    assert export(server.proxy_url, output, *words).exit_code == 0
+    assert export(server.proxy_url, output).exit_code == 0
     assert output.read_bytes() == dump
 
 

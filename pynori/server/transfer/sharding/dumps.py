@@ -30,7 +30,15 @@ from pynori.sharding.cuts import close_streams
 DUMP: Final = "dump"
 COLLECTIONS: Final = "dumped collections"
 # The options that decide about the items. The others concern the file and the definitions.
-_OPTIONS: Final = ("types", "collections", "include_expired", "include_artificial", "include_archived", "script")
+_OPTIONS: Final = (
+    "types",
+    "collections",
+    "include_expired",
+    "include_artificial",
+    "include_archived",
+    "script",
+    "transforms_versions",
+)
 
 # Some text of a section or None for its end, and the calls to the `DumpResult` that were made for it.
 Piece = tuple[bytes | None, list[tuple[Any, ...]]]
