@@ -672,7 +672,7 @@ class Collection(Generic[T]):
 
         Args:
             count: Keep at least this many revisions of each document. 0 without `age` stops recording.
-            age: Keep at least the revisions younger than this. Without `count` and `age`, all are kept.
+            age: Keep a version for so long after it was replaced. Without `count` and `age`, all are kept.
         """
         if age is not None and not (isinstance(age, timedelta) and age >= timedelta(0)):
             raise InvalidArgument(f"age must be a timedelta that is not negative, got {age!r:.60}")

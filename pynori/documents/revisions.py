@@ -37,7 +37,7 @@ class _Action(IntEnum):
 
 
 class RevisionRule(msgspec.Struct, frozen=True):
-    """Which revisions of a document stay: the newest `keep_count`, and all that are younger than `keep_ticks`."""
+    """Which revisions of a document stay: the newest `keep_count`, and all replaced within `keep_ticks`."""
 
     keep_count: int = NO_LIMIT
     keep_ticks: int = 0

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote
 
 import pytest
+from pynori_core.documents import hold_clock
 
 from pynori.documents.kinds import note_command
+from pynori.runtime.time.clock import wire_ticks
 from tests.core.carrying import batch_with
 
 DB = "/databases/db"
@@ -99,6 +102,36 @@ def test_rules(in_shop, rule: dict[str, Any], kept: list[Any]) -> None:
         assert await shop.history("A") == kept
         assert (await shop.ask("GET", "/stats"))["CountOfRevisionDocuments"] == len(kept)
         assert len((await shop.ask("GET", "/revisions/bin"))["Results"]) == bool(kept)
+
+    in_shop(steps)
+
+
+@pytest.mark.parametrize("has_rule_first", [False, True])
+def test_a_version_is_kept_for_its_age_after_it_was_replaced(in_shop, has_rule_first: bool) -> None:
+    """The last versions were written long ago. Those before them were also replaced long ago, and go."""
+
+    async def steps(shop: Shop) -> None:
+        rule = {AGE: "30.00:00:00"}
+        if has_rule_first:
+            await shop.configure(Users=rule)
+        try:
+            for days in (90, 60):
+                hold_clock(wire_ticks(datetime.now(UTC) - timedelta(days=days)))
+                await shop.put("edited", days)
+                await shop.put("deleted", days)
+            await shop.attach("deleted", "x")
+        finally:
+            hold_clock(0)
+        await shop.configure(Users=rule)
+        await shop.put("edited", 1, 0)
+        await shop.delete("deleted")
+        await shop.operation("/admin/revisions/config/enforce")
+
+        assert await shop.history("edited") == [0, 1, 60]
+        assert await shop.history("deleted") == [None, 60]
+        kept = (await shop.ask("GET", "/revisions?id=deleted"))["Results"][1]["@metadata"]
+        await shop.ask("POST", "/revisions/revert/docs", {"IdToChangeVector": {"deleted": kept["@change-vector"]}})
+        assert (await shop.api.call("GET", DB + "/attachments?id=deleted&name=x")).body == b"x"
 
     in_shop(steps)
 

@@ -148,12 +148,12 @@ def test_a_clock_that_jumps_removes_no_revisions(with_server: Any) -> None:
         await server.databases.create({"DatabaseName": "db", "Revisions": {"Default": rule}}, 1)
         written = server.databases.find("db").database
         try:
-            for days in (-3, 0, 0, 365):
+            for days in (-4, -3, 0, 0, 365):
                 hold_clock(wire_ticks(datetime.now(UTC) + timedelta(days=days)))
                 await written.put("d", b'{"n":%d}' % written.last_etag)
         finally:
             hold_clock(0)
-        assert written.extension_count(Kind.REVISION) == 3
+        assert written.extension_count(Kind.REVISION) == 4
 
     with_server(steps, True)
 

@@ -46,7 +46,8 @@ def test_a_conversion_and_a_split_keep_all_revisions(cluster, rule):
         assert revision_counts(db) == [0, 4, 5]
         assert sum(message["Type"] == "Data" for message in drain(db)) == 9
         db.store({IDS[1]: {"Version": 4}})
-        assert revision_counts(db)[1] <= 1
+        # A rule by age keeps the version that this write has just replaced.
+        assert revision_counts(db)[1] == (1 if "MinimumRevisionsToKeep" in rule else 2)
 
 
 def test_a_new_member_keeps_all_revisions_until_the_next_write(cluster, plain):

@@ -107,7 +107,8 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
     if subject.conflicted and origin != ARRIVED:
         code = document_keep_versions(writer, subject)
     revises[0] = not brings_own and not purges and (
-        rule_keeps(rule) or (writer.former.size and subject.flags & ITEM_RESOLVED))
+        rule_keeps(rule) or (writer.former.size and subject.flags & ITEM_RESOLVED)
+        or resolves_by_hand(writer, subject, origin))
     if origin == MADE_HERE and subject.exists and subject.cover.collection != owner.collection:
         # A move must not push a revision out. Under a rule, the next write keeps this version (`moves.pyx`).
         revises[0] = not rule.enabled and subject.cover.flags & COVER_REVISED != 0
@@ -133,6 +134,11 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
     if code == OK:
         subject.flags |= ITEM_HAS_REVISIONS
     return OK if code == E_NOT_FOUND else code
+
+
+cdef inline bint resolves_by_hand(Writer* writer, const Subject* subject, Origin origin) noexcept nogil:
+    """Whether a client's write ends a conflict whose versions become revisions. Its own is then marked as resolved."""
+    return origin == MADE_HERE and subject.conflicted and writer.former.size != 0
 
 
 cdef int document_keep_versions(Writer* writer, Subject* subject) noexcept nogil:
@@ -169,6 +175,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
         version.flags |= ITEM_FROM_OLD     # an instance with the version may still lack this revision
     elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
         version.flags |= ITEM_CREATION
+    if resolves_by_hand(writer, subject, origin):
+        version.flags |= ITEM_RESOLVED
     code = formers_write(writer, owner)
     if code == OK and revises and origin == MADE_ANYWHERE and not subject.flags & ITEM_RESOLVED:
         code = revision_date_last(writer, owner, &version)

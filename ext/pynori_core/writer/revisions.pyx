@@ -16,7 +16,8 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset, strlen
 
 from pynori_core.base cimport (
-    E_NOT_FOUND, E_NO_MEMORY, OK, atomic_load64, load64_be, min64, output_append, output_clear, unlikely,
+    E_NOT_FOUND, E_NO_MEMORY, OK, atomic_load64, load64_be, min64, output_append, output_clear, store64_be,
+    unlikely,
 )
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
@@ -24,7 +25,7 @@ from pynori_core.documents cimport (
     ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE,
     TABLES_FORMAT_EXTENDED, TICKS_MAX, VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry,
     builder_borrow, builder_return, collection_read, document_relist, extension_find, extension_next, extension_resume,
-    extensions_alive, identifier_key, item_vector, key_order, metadata_get, revision_name,
+    extension_seek, extensions_alive, identifier_key, item_vector, key_order, metadata_get, revision_name,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_root, builder_begin, builder_copy, builder_finish, builder_name,
@@ -375,7 +376,7 @@ cdef int revision_matches(Writer* writer, Owner* owner, const Item* revision, co
 
 cdef struct Removal:                   # which revisions of a document go, the oldest first
     uint64_t keep_count                # the newest ones stay
-    uint64_t before                    # ticks: younger ones stay
+    uint64_t before                    # ticks: those that were replaced since then stay
     uint64_t count_max
     uint32_t only                      # ItemFlags, of which one is needed; 0: none is
     uint32_t spared                    # ItemFlags
@@ -399,19 +400,43 @@ cdef int revision_remove(Writer* writer, Owner* owner, const Item* item, bint tr
 
 cdef int revisions_remove(Writer* writer, Owner* owner, Removal* removal) noexcept nogil:
     cdef uint8_t last[REVISION_NAME_SIZE]
+    cdef uint8_t first_recent[REVISION_NAME_SIZE]
     cdef ExtensionWalk walk
     cdef int code = revisions_last_removable(writer, owner, removal, last)
     cdef bint more = True
+    if code == OK:
+        code = revisions_first_recent(writer, owner, removal.before, first_recent)
     owner_walk(writer, owner, ITEM_REVISION, &walk)
     while code == OK and more and removal.removed < removal.count_max:
         code = extension_next(&walk)
-        if code != OK or walk.item.header.last_modified >= removal.before:
+        if code != OK or key_order(walk.item.name, walk.item.name_size, first_recent, REVISION_NAME_SIZE) >= 0:
             break
         more = key_order(walk.item.name, walk.item.name_size, last, REVISION_NAME_SIZE) < 0
         if not walk.item.header.flags & removal.spared and (not removal.only or walk.item.header.flags & removal.only):
             extension_resume(&walk)
             code = revision_remove(writer, owner, &walk.item, removal.travels)
             removal.removed += 1
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int revisions_first_recent(Writer* writer, Owner* owner, uint64_t before, uint8_t* name) noexcept nogil:
+    """Write the name from which on revisions stay because of their age.
+
+    A version's age counts from the time of its successor. So the version that was current at `before` stays too,
+    however long ago it was written. A deletion has no content to protect, and counts from its own time.
+    """
+    cdef ExtensionWalk walk
+    cdef int code
+    memset(name, 0, REVISION_NAME_SIZE)
+    store64_be(name, before)
+    if before == UINT64_MAX:
+        return OK
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    walk.backwards = True
+    extension_seek(&walk, name, sizeof(before))
+    code = extension_next(&walk)
+    if code == OK and not walk.item.header.flags & ITEM_DELETE_REVISION:
+        memcpy(name, walk.item.name, min64(walk.item.name_size, REVISION_NAME_SIZE))
     return OK if code == E_NOT_FOUND else code
 
 
