@@ -703,11 +703,9 @@ class Indexes:
             self._rebuilds[key] += 1
             self._tasks.start(f"rebuilding index {index.name}", self._rebuild(index, self._rebuilds[key]))
             return
-        has_failed = index.broken is not None or index.progress.failure is not None
-        # A failed replacement takes over too. It is the definition that the user asked for, and queries show its error.
-        has_caught_up = self._replacements.get(key) is index and (
-            has_failed or not (index.is_paused or index.is_stale())
-        )
+        # A failed replacement stays beside the working index, and shows its error, until it is corrected or deleted.
+        is_working = index.failure is None and not index.is_paused
+        has_caught_up = self._replacements.get(key) is index and is_working and not index.is_stale()
         if has_caught_up and not self._must_await_reopening(index, key) and self._may_take_over(index):
             del self._replacements[key]
             self._exchange(key, index)

@@ -39,6 +39,26 @@ def test_replace_swaps_the_two_at_once(desk: Run) -> None:
     desk(body)
 
 
+def test_a_replacement_that_fails_leaves_the_working_index(desk: Run) -> None:
+    async def has_states(desk: Desk, states: dict[str, str]) -> bool:
+        statistics = (await desk.api.json("GET", f"{DB}/indexes/stats"))["Results"]
+        return {index["Name"]: index["State"] for index in statistics} == states
+
+    async def body(desk: Desk) -> None:
+        await build_and_stop(desk)
+        await desk.api.json("POST", f"{DB}/admin/indexes/start", None, 204)
+        await desk.define("I", "map('D', d => ({ S: JSON.parse(d.S) }))")
+        await until(lambda: has_states(desk, {"I": "Normal", "ReplacementOf/I": "Error"}))
+        await desk.put("d/2", "D", S="b", N=2)
+        assert await repeated(desk, "from index I where S = 'b'") == ["d/2"]
+
+        await desk.define("I", NEW_MAP)
+        await until(lambda: has_states(desk, {"I": "Normal"}))
+        assert await repeated(desk, "from index I where N = 1") == ["d/1"]
+
+    desk(body)
+
+
 def test_lock_and_priority_change_both_indexes(desk: Run) -> None:
     async def body(desk: Desk) -> None:
         await build_and_stop(desk)

@@ -100,6 +100,17 @@ def test_the_old_index_serves_until_all_shards_have_built_its_replacement(db):
     assert count() == ([6], False)
 
 
+def test_a_replacement_that_fails_leaves_the_working_index_in_all_shards(db):
+    one_thing_in_each_shard(db)
+    deploy(db, BY_KIND)
+    before = kinds(db, "ByKind")
+    deploy(db, {"Name": "ByKind", "Maps": ["map('Things', t => ({ Kind: JSON.parse(t.Kind) }))"]})
+    wait_until(lambda: {shard["State"] for shard in stats(db)["ReplacementOf/ByKind"]["Shards"]} == {"Error"})
+    assert kinds(db, "ByKind") == before
+    db.ask("DELETE", "/indexes", name="ReplacementOf/ByKind")
+    assert list(stats(db)) == ["ByKind"] and kinds(db, "ByKind") == before
+
+
 def test_an_empty_index_is_replaced_at_once_and_a_reset_can_be_cancelled(db):
     deploy(db, {**COUNTS, "DeploymentMode": "Rolling"})
     assert list(db.ask("GET", "/indexes/rolling")["RollingIndexes"]) == ["Counts"]

@@ -120,6 +120,8 @@ class DatabaseIndexes(Indexes, Part):
             return False
         if not index.is_replacement and not index.is_auto:
             return True
+        if index.is_replacement and index.failure is not None:
+            return False
         return index in self._other_shards.built_here or not index.is_stale()
 
     async def until_empty_replaced(self, names: list[str]) -> None:

@@ -60,6 +60,16 @@ class Attempts(NamedTuple):
         return not self.is_behind or self.map_attempts >= limits.INDEX_FAILED_ATTEMPTS_MIN
 
 
+def _total(attempts: list[Attempts]) -> IndexProgress:
+    """Add up the counts of several shards."""
+    return IndexProgress(
+        map_attempts=sum(of_shard.map_attempts for of_shard in attempts),
+        map_errors=sum(of_shard.map_errors for of_shard in attempts),
+        reduce_attempts=sum(of_shard.reduce_attempts for of_shard in attempts),
+        reduce_errors=sum(of_shard.reduce_errors for of_shard in attempts),
+    )
+
+
 def _has_many_errors(progress: IndexProgress) -> bool:
     """Return whether a shard is above the limit. If all shards together are, then so is one of them."""
     counts = ((progress.map_attempts, progress.map_errors), (progress.reduce_attempts, progress.reduce_errors))
@@ -96,7 +106,7 @@ class ShardIndexes:
         """Ask the other shards until all have built an index, unless it is deleted or replaced first."""
         ready: set[int] = set()
         backoff = Backoff(ASK_MS_MIN, ASK_MS_MAX)
-        while not await self._have_others_built(index, ready):
+        while not await self._have_others_built(index, ready) or await self._may_have_failed(index):
             await asyncio.sleep(backoff.next_ms() / 1_000)
             if index.is_deleted or index.successor is not None:
                 return
@@ -123,6 +133,16 @@ class ShardIndexes:
             return False
         return True
 
+    async def _may_have_failed(self, index: Index) -> bool:
+        """Return whether a replacement has too many errors in all shards together, or their counts are unavailable.
+
+        The shards stop such an index only after they have compared their counts, and it must not take over before.
+        """
+        if not index.is_replacement:
+            return False
+        attempts = await self._attempts_everywhere(index)
+        return attempts == [Attempts()] or _total(attempts).fails_too_often(is_behind=False)
+
     def check_errors(self, index: Index, give_up: GiveUp) -> None:
         """Give an index up if too many documents of all shards together fail. Call it after each batch."""
         if self._database.options.buckets is None or index in self._in_check or index.progress.failure is not None:
@@ -142,12 +162,7 @@ class ShardIndexes:
             while not index.is_deleted and index.successor is None and _has_many_errors(index.progress):
                 attempts = await self._attempts_everywhere(index)
                 is_behind = any(of_shard.is_behind for of_shard in attempts)
-                counts = IndexProgress(
-                    map_attempts=sum(of_shard.map_attempts for of_shard in attempts),
-                    map_errors=sum(of_shard.map_errors for of_shard in attempts),
-                    reduce_attempts=sum(of_shard.reduce_attempts for of_shard in attempts),
-                    reduce_errors=sum(of_shard.reduce_errors for of_shard in attempts),
-                )
+                counts = _total(attempts)
                 if all(of_shard.is_telling for of_shard in attempts) and counts.fails_too_often(is_behind):
                     give_up(index, counts)
                     return
