@@ -125,7 +125,8 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         certificate_key: The private key file, if the certificate file does not contain the key.
         certificate_password: The password of the certificate or key.
         authority: The CA file used to verify the server. Default: the system's trust store.
-        token: An API token for an `https` URL, in the place of a certificate. Default: `$PYNORI_CLIENT_TOKEN`.
+        token: An API token for an `https` URL, in the place of a certificate. Default: `$PYNORI_CLIENT_TOKEN`,
+            if `$PYNORI_URL` is one of the addresses.
 
     Raises:
         DatabaseDoesNotExist: The database is missing and `create` is `False`.

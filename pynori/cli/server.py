@@ -12,11 +12,11 @@ from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
-from pynori.client.tls import client_tls, variable_of
+from pynori.client.tls import client_tls, token_address, token_of, variable_of
 from pynori.errors import BadRequest, Forbidden
-from pynori.limits import CLIENT_TIMEOUT_MS
+from pynori.limits import CLIENT_TIMEOUT_MS, NODE_QUESTION_MS
 from pynori.runtime.files.studio_files import START
-from pynori.runtime.net.address import SERVER, host_and_path, with_scheme
+from pynori.runtime.net.address import SERVER, Address, host_and_path, with_scheme
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
@@ -90,7 +90,7 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpCli
         with HttpClient(url, timeout_ms) as client:
             _refuse_path(url)
             if client.is_secure:
-                client.tls = _client_tls()
+                client.tls = _client_tls(url)
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
@@ -121,11 +121,27 @@ def _refuse_path(url: str) -> None:
         )
 
 
-def _client_tls() -> ClientTls:
+def _client_tls(url: str) -> ClientTls:
+    options = Options(**tls_keywords())
+    address = Address.parse(with_scheme(url))
     try:
-        return client_tls(Options(**tls_keywords()))
+        named = token_address()
+        if named is not None and named != address and token_of(options) and not options.token:
+            cluster = _list_nodes(named, options)
+            if address in cluster:
+                return client_tls(options, cluster)
+        return client_tls(options, [address])
     except BadRequest as error:
         end(exit_codes.FAILED, str(error))
+
+
+def _list_nodes(address: Address, options: Options) -> list[Address]:
+    """Return an address with those of its cluster's nodes, as far as the server there tells them."""
+    urls: list[str] = []
+    with suppress(RequestFailed, ServerNotReachable), HttpClient(str(address), NODE_QUESTION_MS) as client:
+        client.tls = client_tls(options, [address])
+        urls = list(client.get_json("/cluster/topology")["Topology"]["AllNodes"].values())
+    return [address, *map(Address.parse, urls)]
 
 
 def _end_for(error: RequestFailed | ServerNotReachable) -> NoReturn:

@@ -98,7 +98,7 @@ class Discovery:
         # The addresses that have accepted a request of `first`, but have not responded in time.
         self._slow_addresses: list[Address] = []
         self.cluster_id = ""  # of the topology that the router follows; empty until a node has told it
-        self.tls = tls_for(given[0], options)
+        self.tls = tls_for(given, options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 
@@ -268,12 +268,12 @@ def _replace_file(path: Path, text: str) -> None:
     os.replace(file.name, path)
 
 
-def tls_for(address: Address, options: Options) -> ClientTls | None:
-    if not address.is_secure:
+def tls_for(addresses: Sequence[Address], options: Options) -> ClientTls | None:
+    if not addresses[0].is_secure:
         return None
     from pynori.client.tls import client_tls
 
-    return client_tls(options)
+    return client_tls(options, addresses)
 
 
 def not_reachable(name: str, reasons: list[str]) -> NodesNotReachable:

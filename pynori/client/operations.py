@@ -316,7 +316,7 @@ def _checked(reply: Reply) -> Reply:
 def restore_on_server(backups: str, url: str, options: Options) -> None:
     """Have a server restore a database from one of its folders. `pynori.restore` describes the arguments."""
     (address, *_), name = read_addresses([url])
-    node, key = Node(address, tls_for(address, options)), options.database_key
+    node, key = Node(address, tls_for([address], options)), options.database_key
     if key is not None and not address.is_secure:
         raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 

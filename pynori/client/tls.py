@@ -2,20 +2,27 @@
 
 Each comes from a keyword of `pynori.open`, or else from an environment variable. The standard library reads PEM files.
 Other formats, such as PFX, need the optional dependencies of the extra `security`.
+
+Whoever receives a token can use it. So one from the environment, which every handle of a process sees, is sent only to
+the cluster that the environment names.
 """
 
 from __future__ import annotations
 
 import os
 import ssl
+from collections.abc import Iterable
 from pathlib import Path
 
 from pynori.api.options import Options
 from pynori.errors import BadRequest, InvalidArgument
+from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.system.extras import require_certificate_support
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.files import pem_blocks, read_file, unwrapped
+
+URL_VARIABLE = "PYNORI_URL"
 
 
 def variable_of(keyword: str) -> str:
@@ -23,12 +30,30 @@ def variable_of(keyword: str) -> str:
     return f"PYNORI_CLIENT_{keyword.upper()}"
 
 
-def client_tls(options: Options) -> ClientTls:
-    """Return the TLS settings, with the token if there is one.
+def client_tls(options: Options, addresses: Iterable[Address]) -> ClientTls:
+    """Return the TLS settings for the nodes of one cluster, with the token if there is one.
 
     Raises InvalidArgument, which names the file and the cause, or BadRequest for a PFX file without the extra.
     """
-    return _tls(options, token_of(options))
+    token = token_of(options)
+    if token and not options.token and token_address() not in addresses:
+        if _path(options, "certificate") is None:
+            raise InvalidArgument(
+                f"{variable_of('token')} is sent only to the cluster that {URL_VARIABLE} names, which is "
+                f"{token_address() or 'not set to an https address'}. If the token is for this server, set "
+                f"{URL_VARIABLE} to its address, or pass the token as `token=` or `--token`."
+            )
+        token = ""
+    return _tls(options, token)
+
+
+def token_address() -> Address | None:
+    """Return the address of the server to which the token in the environment belongs, or None if there is none."""
+    try:
+        address = Address.parse(os.environ.get(URL_VARIABLE, ""))
+    except ValueError:
+        return None
+    return address if address.is_secure else None
 
 
 def tls_without_token(options: Options) -> ClientTls:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TypedDict, Unpack
 
 from pynori import limits
@@ -40,7 +41,7 @@ def new_router(
     if timeout_s > timeout_s_max:
         raise InvalidArgument(f"timeout must be at most {timeout_s_max:g} seconds, got {timeout_s:g}")
     seeds = _parsed(addresses, "https" if any(keywords.values()) else "http")
-    return Router(seeds, _tls(keywords) if seeds[0].is_secure else None, timeout_s, identity)
+    return Router(seeds, _tls(seeds, keywords) if seeds[0].is_secure else None, timeout_s, identity)
 
 
 def _parsed(addresses: str | Sequence[str], scheme: str) -> list[Address]:
@@ -55,11 +56,14 @@ def _parsed(addresses: str | Sequence[str], scheme: str) -> list[Address]:
     return seeds
 
 
-def _tls(keywords: TlsKeywords) -> ClientTls:
+def _tls(seeds: list[Address], keywords: TlsKeywords) -> ClientTls:
     from pynori.api.options import Options
-    from pynori.client.tls import client_tls
+    from pynori.client.tls import client_tls, token_address
 
-    tls = client_tls(Options(**keywords))
+    # The environment names the HTTP address of a node, whose gRPC address has another port.
+    named = token_address()
+    addresses = seeds if named is None else [replace(seed, port=named.port) for seed in seeds]
+    tls = client_tls(Options(**keywords), addresses)
     assert tls.context is not None
     tls.context.set_alpn_protocols(["h2"])
     return tls

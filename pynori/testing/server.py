@@ -63,7 +63,7 @@ class LocalServer(Closing):
         files = StarterSet(folder)
         files.create()
         self.certificate, self.authority = str(files.admin), str(files.authority)
-        self._tls = client_tls(Options(certificate=self.certificate, authority=self.authority))
+        self._tls = client_tls(Options(certificate=self.certificate, authority=self.authority), ())
         return load([f"--settings={files.settings}", "--RunInMemory"], {}).settings
 
     def close(self) -> None:

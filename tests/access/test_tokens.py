@@ -176,7 +176,7 @@ def test_a_token_authenticates_one_request(node: Node) -> None:
     reader, admin = node.bearer(other="Read"), node.bearer("ClusterAdmin")
     heads = [f"Authorization: Bearer {admin.token}\r\n", f"authorization: bearer {reader.token}\r\n", ""]
     with socket.create_connection(("127.0.0.1", node.plain_port), WAIT_S, (PROXY, 0)) as connected:
-        connected.sendall("".join(f"GET {READ} HTTP/1.1\r\nHost: a\r\n{head}\r\n" for head in heads).encode())
+        connected.sendall("".join(f"GET {READ} HTTP/1.1\r\nHost: localhost\r\n{head}\r\n" for head in heads).encode())
         responses = connected.makefile("rb").read().split(b"HTTP/1.1 ")[1:]
     assert [response[:3] for response in responses] == [b"200", b"403", b"401"]
     inner = {"Url": "/databases/other/admin/record", "Headers": bearing(admin.token)}
@@ -187,8 +187,8 @@ def test_a_token_authenticates_one_request(node: Node) -> None:
 def test_strangers_get_little(node: Node) -> None:
     """A body is refused before it is sent, a worker is not served, and silent connections are few and brief."""
     for start, status in (
-        (f"PUT {READ} HTTP/1.1\r\nHost: a\r\nContent-Length: 9000000\r\nExpect: 100-continue\r\n\r\n", b"401"),
-        ("GET /studio HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n", b"401"),
+        (f"PUT {READ} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000000\r\nExpect: 100-continue\r\n\r\n", b"401"),
+        ("GET /studio HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n", b"401"),
         ('{"DatabaseName": "own", "Operation": "Subscription", "OperationVersion": 53000}', b"400"),
     ):
         with closing(Client(node, None).connection) as connection:
@@ -223,7 +223,7 @@ def test_a_revocation_ends_what_is_in_progress(node: Node) -> None:
     client.call("PUT", "/databases/own/attachments?id=a&name=large", bytes(24_000_000), 201)
     download = Client(node, None, token=client.token).send("GET", "/databases/own/attachments?id=a&name=large")
     upload, before = Client(node, None, token=client.token), node.listener.requests
-    head = f"PUT /databases/own/docs?id=late HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {client.token}\r\n"
+    head = f"PUT /databases/own/docs?id=late HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {client.token}\r\n"
     upload.connection.send(f"{head}Content-Length: 2\r\n\r\n{{".encode())
     wait_until(lambda: node.listener.requests > before)
     with client.watch("own", "docs") as lost, other.watch("own", "docs") as kept:
@@ -338,6 +338,7 @@ def test_the_python_client_chooses_its_credential(node: Node, monkeypatch: pytes
     """A keyword goes before the environment, and there a token before a certificate."""
     token, admin = node.bearer(own="Read").token, str(node.certificates.server_path)
     options = {"authority": node.certificates.authority_path, "topology_cache": False}
+    monkeypatch.setenv("PYNORI_URL", node.url)
     monkeypatch.setenv("PYNORI_CLIENT_CERTIFICATE", admin)
     monkeypatch.setenv("PYNORI_CLIENT_TOKEN", f"{token}\n")
     with pynori.open(f"{node.url}/own", **options) as db:
@@ -354,6 +355,22 @@ def test_the_python_client_chooses_its_credential(node: Node, monkeypatch: pytes
     assert token not in repr(Options(token=token))
 
 
+@pytest.mark.parametrize("names_its_cluster", [True, False])
+def test_the_token_of_the_environment_goes_to_no_other_cluster(
+    node: Node, monkeypatch: pytest.MonkeyPatch, names_its_cluster: bool
+) -> None:
+    monkeypatch.setenv("PYNORI_CLIENT_TOKEN", node.bearer("Operator").token)
+    monkeypatch.setenv("PYNORI_CLIENT_AUTHORITY", str(node.certificates.authority_path))
+    monkeypatch.setenv("PYNORI_URL", node.url if names_its_cluster else "")
+    with started(node.certificates) as other:
+        before = other.listener.requests
+        with pytest.raises(errors.InvalidArgument, match="set PYNORI_URL"):
+            pynori.open(f"{other.url}/own", topology_cache=False)
+        refused = CliRunner().invoke(cli, ["database", "list", "--url", other.url])
+        assert refused.exit_code != 0 and "set PYNORI_URL" in refused.output
+        assert other.listener.requests == before
+
+
 def test_prometheus_gets_no_token(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node stands in for Prometheus, because it says whether it got a token."""
     monkeypatch.setenv("PYNORI_CLIENT_TOKEN", node.bearer("Operator").token)
@@ -364,6 +381,7 @@ def test_prometheus_gets_no_token(node: Node, monkeypatch: pytest.MonkeyPatch) -
 def test_each_server_of_a_copy_gets_its_own_token(node: Node) -> None:
     authority = str(node.certificates.authority_path)
     environment = {"PYNORI_CLIENT_TOKEN": node.bearer("Operator").token, "PYNORI_CLIENT_AUTHORITY": authority}
+    environment["PYNORI_URL"] = node.url
     with started(node.certificates) as target:
         client = target.bearer("Operator")
         words = ["copy", f"{node.url}/other", f"{target.url}/copied"]

@@ -49,7 +49,7 @@ def test_every_form_gives_the_same_credential(certificates: Certificates, tmp_pa
     for form in forms:
         assert read_credential(form, password) == own and read_certificates(form, password)[0] == own.certificate
         (tmp_path / "file").write_bytes(form)
-        client_tls(Options(certificate=tmp_path / "file", certificate_password=password, authority=path))
+        client_tls(Options(certificate=tmp_path / "file", certificate_password=password, authority=path), ())
     assert read_credential(public, None, own.key_pem()) == own
 
 
@@ -95,9 +95,9 @@ def test_a_server_names_what_is_wrong_with_its_certificate(certificates: Certifi
 def test_only_a_client_with_pem_works_without_the_extra(certificates: Certificates, monkeypatch) -> None:
     """The others say what to install."""
     monkeypatch.setitem(extras.EXTRAS, "security", ("a_module_that_is_not_installed",))
-    client_tls(Options(certificate=certificates.server_path, authority=certificates.authority_path))
+    client_tls(Options(certificate=certificates.server_path, authority=certificates.authority_path), ())
     with pytest.raises(BadRequest, match=r"pynori\[security\]"):
-        client_tls(Options(certificate=certificates.server_pfx_path))
+        client_tls(Options(certificate=certificates.server_pfx_path), ())
     with pytest.raises(CannotStart, match=r"pynori\[security\]"):
         uvloop.run(Server.start(Settings(run_in_memory=True, **certificates.settings)))
 

@@ -138,7 +138,7 @@ class Proxied:
 
     def client(self, proxy: str, token: str) -> HttpClient:
         options = Options(authority=self.certificates.authority_path, token=token)
-        return HttpClient(self.urls[proxy], tls=client_tls(options))
+        return HttpClient(self.urls[proxy], tls=client_tls(options, ()))
 
     def curl(self, proxy: str, path: str, token: str, *options: str) -> subprocess.Popen[bytes]:
         login = ["--cacert", str(self.certificates.authority_path), "-H", f"Authorization: Bearer {token}"]
