@@ -13,6 +13,7 @@ scrape_configs:
       - targets: ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"]
         labels:
           cluster: main
+    # An unsecured node on this machine needs: --allowed-users prometheus
     # A secured node needs a certificate with the clearance of an operator:
     # scheme: https
     # tls_config:

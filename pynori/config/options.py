@@ -6,6 +6,8 @@ of `Settings` and a row of `OPTIONS`; the command line, `pynori options` and the
 
 from __future__ import annotations
 
+import pwd
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import ip_network
@@ -15,6 +17,8 @@ from typing import Any
 from pynori import limits
 from pynori.letters import to_lower
 from pynori.runtime.net.address import SECURE, SERVER, Address, require_plain, with_scheme
+
+EVERYBODY = "*"  # in a list of hosts or users
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +41,8 @@ class Settings:
     log_directory: Path | None = None
     shutdown_grace_seconds: int = limits.SHUTDOWN_GRACE_MS // 1_000
     unsecured_access: str = "Local"
+    allowed_hosts: tuple[str, ...] | None = None
+    allowed_users: tuple[str, ...] | None = None  # user ids in decimal, or EVERYBODY
     admin_thumbprints: tuple[str, ...] | None = None
     proxy_addresses: tuple[str, ...] | None = None
     proxy_url: str | None = None
@@ -232,6 +238,28 @@ def _networks(text: str) -> tuple[str, ...]:
     return tuple(map(str, networks))
 
 
+def _host_names(text: str) -> tuple[str, ...]:
+    """Return the host names in a list, whose items may also be URLs or have ports."""
+    names = []
+    for item in _list_items(text):
+        name = item if item == EVERYBODY else Address.parse(with_scheme(item)).host.encode("idna").decode("ascii")
+        if name != EVERYBODY and not re.fullmatch(r"[\w.:-]+", name):
+            raise ValueError(text)
+        names.append(name)
+    return tuple(names)
+
+
+def _user_ids(text: str) -> tuple[str, ...]:
+    """Return the ids of the users in a list, which gives each by name or by id."""
+    items = _list_items(text)
+    try:
+        return tuple(
+            item if item == EVERYBODY or item.isdecimal() else str(pwd.getpwnam(item).pw_uid) for item in items
+        )
+    except KeyError:
+        raise ValueError(text) from None
+
+
 def _node_urls(text: str) -> tuple[str, ...]:
     """Parse pairs of a node and an https address, and return each as NODE=URL."""
     pairs = []
@@ -415,6 +443,22 @@ OPTIONS: tuple[Option, ...] = (
         ("unsecured-access-allowed",),
         "Who may reach the server without TLS. Local allows only this machine. An address that other machines reach "
         "needs PrivateNetwork or PublicNetwork.",
+    ),
+    Option(
+        "Security.AllowedHosts",
+        "allowed_hosts",
+        Kind("host names, separated by semicolons, or * for any", _host_names),
+        ("allowed-hosts",),
+        "Further names by which clients call a server without TLS, such as an alias or the name of a proxy. It always "
+        "responds to IP addresses, to localhost and to the names in its other settings.",
+    ),
+    Option(
+        "Security.AllowedUsers",
+        "allowed_users",
+        Kind("names or ids of users of this machine, separated by semicolons, or * for all", _user_ids),
+        ("allowed-users",),
+        "The users who may connect to a server without TLS at a loopback address, besides its own user and root. They "
+        "have all permissions.",
     ),
     Option(
         "Security.WellKnownCertificates.Admin",

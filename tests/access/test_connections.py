@@ -66,7 +66,9 @@ def test_repeated_requests_follow(node: Node, line: str, body: str, left: dict[s
     client = node.user(own="ReadWrite")
 
     def status() -> int:
-        client.connection.send(f"{line} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        client.connection.send(
+            f"{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        )
         with http.client.HTTPResponse(client.connection.sock) as response:
             response.begin()
             response.read()

@@ -237,7 +237,8 @@ def test_a_plain_request_joins_nothing(tmp_path: Path) -> None:
         topology_id = node.state.topology_id
         reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
         hello = '{"topology":"another","tag":"B"}'
-        head = f"GET /cluster/channel HTTP/1.1\r\nHost: a\r\nPynori-Operation: join\r\nPynori-Hello: {hello}\r\n\r\n"
+        fields = f"Host: localhost\r\nPynori-Operation: join\r\nPynori-Hello: {hello}\r\n"
+        head = f"GET /cluster/channel HTTP/1.1\r\n{fields}\r\n"
         writer.write(head.encode())
         assert (await reader.read()).startswith(b"HTTP/1.1 426 ")
         writer.close()

@@ -160,7 +160,7 @@ class Disturbances:
 
     def connect_as_worker(self, caller):
         caller.note_route("GET", "subscriptions/worker")
-        head = f"GET /databases/{caller.database}/subscriptions/worker HTTP/1.1\r\nHost: node\r\n"
+        head = f"GET /databases/{caller.database}/subscriptions/worker HTTP/1.1\r\nHost: localhost\r\n"
         with caller.dial() as socket, socket.makefile("rb") as response:
             socket.sendall(f"{head}Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n".encode())
             assert b" 101 " in response.readline()

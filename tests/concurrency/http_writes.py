@@ -133,7 +133,9 @@ def unique_values_and_edits(caller):
 def abandoned_work(caller):
     """A client disconnects during a slow query, and another one kills its operation."""
     body = json.dumps({"Query": "from Orders as o filter o.Lines.some(line => line.Quantity > 99)"}).encode()
-    head = f"POST /databases/{caller.database}/queries HTTP/1.1\r\nHost: node\r\nContent-Length: {len(body)}\r\n\r\n"
+    head = (
+        f"POST /databases/{caller.database}/queries HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
+    )
     with caller.dial() as connection:
         connection.sendall(head.encode() + body)
         slow = caller.call("PATCH", "queries", {"Query": "from Employees update { this.Title; }"}, maxOpsPerSec=1)

@@ -214,6 +214,7 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
     text = default if option.default is not None else "7" if "integer" in option.kind.allowed else "127.0.0.1:7"
     text = "AB" * 20 if "thumbprints" in option.kind.allowed else text
     text = {"proxy_addresses": "10.0.0.0/24", "proxy_node_urls": "A=https://a.example.org"}.get(option.field, text)
+    text = "root" if option.field == "allowed_users" else text
     value = option.kind.parse(text)
     for spelling in option.spellings:
         assert f"`--{spelling}`" in page() and f"`{variable_of(spelling)}`" in page()

@@ -162,7 +162,7 @@ class Api:
         lines = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in fields.items())
         if self.server.secured:
             lines += "Connection: close\r\n"  # asyncio's TLS cannot say that no more will come
-        head = f"{method} {target} HTTP/1.1\r\nHost: node:8080\r\nContent-Length: {len(data)}\r\n{lines}\r\n"
+        head = f"{method} {target} HTTP/1.1\r\nHost: localhost:8080\r\nContent-Length: {len(data)}\r\n{lines}\r\n"
         (answer,) = await self.door.ask(head.encode() + data)
         return answer
 

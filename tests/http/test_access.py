@@ -44,7 +44,7 @@ def callers(route: Route) -> tuple[Caller, list[Caller]]:
 async def ask(door: Any, route: Route) -> bytes:
     """What the server sends to a request for this route and the database `db`."""
     path = route.path.replace("{db}", "DB")
-    return await door.send(f"{route.method} {path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+    return await door.send(f"{route.method} {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
 
 
 def test_the_table_decides(run, open_door, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -83,7 +83,9 @@ async def repeat(api: Any, method: str, body: bytes) -> list[int]:
     reader, writer = await api.door.connect()
     statuses = []
     for _ in range(5):
-        head = f"{method} /databases/db/docs?id=users/1 HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n"
+        head = (
+            f"{method} /databases/db/docs?id=users/1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
+        )
         writer.write(head.encode() + body)
         received = b""
         found: list[Answer] = []
@@ -121,7 +123,7 @@ def test_a_read_lends_a_write_nothing(run, open_api, monkeypatch: pytest.MonkeyP
         async with open_api() as api:
             await api.json("PUT", "/databases/db/docs?id=users/1", {"Name": "ada"}, 201)
             monkeypatch.setattr(protocol, "ANYBODY", Caller(NOTHING, {"db": Permission.READ}))
-            target = b"/databases/db/docs?id=users/1 HTTP/1.1\r\nHost: a\r\n"
+            target = b"/databases/db/docs?id=users/1 HTTP/1.1\r\nHost: localhost\r\n"
             read = b"GET " + target + b"\r\n"
             write = b"PUT " + target + b"Expect: 100-continue\r\nContent-Length: 100000000\r\n\r\n"
             reader, writer = await api.door.connect()

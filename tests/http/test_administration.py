@@ -15,13 +15,13 @@ def test_discovery(run, open_api) -> None:
             assert (await api.json("GET", "/build/version"))["ProductVersion"] == "7.2"
             topology = await api.json("GET", "/topology?name=db&first-topology-update&applicationIdentifier=1")
             (node,) = topology["Nodes"]
-            assert node["Url"] == "http://node:8080"
+            assert node["Url"] == "http://localhost:8080"
             assert (node["ClusterTag"], node["ServerRole"], node["Database"]) == ("A", "Member", "db")
             assert topology["Etag"] > 0
             missing = await api.call("GET", "/topology?name=nowhere")
             assert (missing.status, missing.fields["database-missing"]) == (503, "nowhere")
             cluster = await api.json("GET", "/cluster/topology")
-            assert cluster["Topology"]["Members"] == {"A": "http://node:8080"}
+            assert cluster["Topology"]["Members"] == {"A": "http://localhost:8080"}
             assert (await api.json("GET", "/cluster/node-info"))["NodeTag"] == "A"
             for target in ("/info/tcp?tcp=x", "/databases/db/info/tcp?tag=x"):
                 assert (await api.json("GET", target))["Url"] == "tcp://127.0.0.1:4711"
@@ -198,7 +198,7 @@ def test_a_connection_that_was_up_to_date_hears_of_a_later_change(run, open_api)
             reader, writer = await api.door.connect()
 
             async def is_told_to_refresh() -> bool:
-                fields = b'Host: a\r\nClient-Configuration-Etag: "0"\r\n'
+                fields = b'Host: localhost\r\nClient-Configuration-Etag: "0"\r\n'
                 writer.write(b"HEAD /databases/db/docs?id=a HTTP/1.1\r\n%b\r\n" % fields)
                 return b"Refresh-Client-Configuration" in await reader.readuntil(b"\r\n\r\n")
 

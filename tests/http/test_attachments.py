@@ -145,7 +145,7 @@ def test_ranges_and_conditions(shelf) -> None:
             assert (got.status, got.body == body, "evil" in got.fields) == (status, True, False), asked
         assert (await api.call("GET", target, range="bytes=0-1", if_range='"other"')).status == 200
         assert (await api.call("GET", target, if_none_match=vector)).status == 304
-        head = await api.door.send(f"HEAD {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+        head = await api.door.send(f"HEAD {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         assert head.endswith(b"Content-Length: %d\r\n\r\n" % len(LARGE))
         await api.json("PUT", target, b"", 409, if_match='""')
         await api.json("DELETE", target, None, 409, if_match="other")
@@ -262,7 +262,7 @@ def test_bulk_insert(shelf, step: int) -> None:
         body += b'{"Type":"Counters","Counters":{"DocumentId":"c",'
         body += b'"Operations":[{"Type":"Increment","CounterName":"n"}]}}]'
         pieces = [*(body[offset : offset + step] for offset in range(0, len(body), step)), b""]
-        head = f"POST {DB}/bulk_insert?id=7 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
+        head = f"POST {DB}/bulk_insert?id=7 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
         (answer,) = await api.door.ask(head + b"".join(b"%x\r\n%b\r\n" % (len(each), each) for each in pieces))
         assert answer.status == 201, answer
         assert (await api.call("GET", f"{DB}/attachments?id=c&name=%7D")).body == content
@@ -278,7 +278,7 @@ def test_a_download_outlives_its_attachment(shelf) -> None:
     async def steps(api: Any) -> None:
         await api.json("PUT", FILE + "x", LARGE * 6, 201)
         reader, writer = await api.door.connect()
-        writer.write(f"GET {FILE}x HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
+        writer.write(f"GET {FILE}x HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
         await reader.readuntil(b"\r\n\r\n")
         await api.json("DELETE", FILE + "x", None, 204)
         await api.database.contents.sweep()

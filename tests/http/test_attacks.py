@@ -85,23 +85,23 @@ def test_the_corpus_is_there() -> None:
     [
         (
             "REQUEST_LINE_SIZE_BYTES_MAX",
-            b"GET /" + b"a" * REQUEST_LINE_SIZE_BYTES_MAX + b" HTTP/1.1\r\nHost: a\r\n\r\n",
+            b"GET /" + b"a" * REQUEST_LINE_SIZE_BYTES_MAX + b" HTTP/1.1\r\nHost: localhost\r\n\r\n",
         ),
         (
             "REQUEST_HEAD_SIZE_BYTES_MAX",
-            b"GET /echo HTTP/1.1\r\nHost: a\r\nX: " + b"a" * REQUEST_HEAD_SIZE_BYTES_MAX + b"\r\n\r\n",
+            b"GET /echo HTTP/1.1\r\nHost: localhost\r\nX: " + b"a" * REQUEST_HEAD_SIZE_BYTES_MAX + b"\r\n\r\n",
         ),
         (
             "REQUEST_HEADERS_MAX",
-            b"GET /echo HTTP/1.1\r\nHost: a\r\n" + b"X: y\r\n" * REQUEST_HEADERS_MAX + b"\r\n",
+            b"GET /echo HTTP/1.1\r\nHost: localhost\r\n" + b"X: y\r\n" * REQUEST_HEADERS_MAX + b"\r\n",
         ),
         (
             "REQUEST_HEAD_SIZE_BYTES_MAX",
-            b"GET /echo HTTP/1.1\r\nHost: a\r\n"
+            b"GET /echo HTTP/1.1\r\nHost: localhost\r\n"
             + b"X: %b\r\n" % (b"y" * 4_000) * (REQUEST_HEAD_SIZE_BYTES_MAX // 4_000 + 1)
             + b"\r\n",
         ),
-        ("REQUEST_HEAD_SIZE_BYTES_MAX", b"GET /echo HTTP/1.1\r\nHost: a\r\nX: " + b"a" * 1_000_000),
+        ("REQUEST_HEAD_SIZE_BYTES_MAX", b"GET /echo HTTP/1.1\r\nHost: localhost\r\nX: " + b"a" * 1_000_000),
         ("REQUEST_LINE_SIZE_BYTES_MAX", b"GET /" + b"a" * 1_000_000),
     ],
 )
@@ -127,7 +127,7 @@ def test_answers_cannot_be_split(run, open_door) -> None:
 
     async def main() -> None:
         async with open_door(ROUTES) as door:
-            (answer,) = await door.ask(b"GET /echo?text=a%0d%0aEvil:%20y HTTP/1.1\r\nHost: a\r\n\r\n")
+            (answer,) = await door.ask(b"GET /echo?text=a%0d%0aEvil:%20y HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert answer.fields["x-text"] == "a%0D%0AEvil: y"
             assert "evil" not in answer.fields
 

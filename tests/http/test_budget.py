@@ -24,7 +24,9 @@ def document(size: int) -> bytes:
 
 
 def message(method: str, target: str, body: bytes = b"", fields: str = "") -> bytes:
-    return f"{method} {target} HTTP/1.1\r\nHost: a\r\n{fields}Content-Length: {len(body)}\r\n\r\n".encode() + body
+    return (
+        f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(body)}\r\n\r\n".encode() + body
+    )
 
 
 def upload(kind: str, id: str, size: int) -> bytes:

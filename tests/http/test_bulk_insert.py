@@ -28,7 +28,7 @@ def body_of(count: int) -> bytes:
 
 
 def head(target: str, more: str = "") -> bytes:
-    return f"POST {target} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n{more}\r\n".encode()
+    return f"POST {target} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n{more}\r\n".encode()
 
 
 def chunk(piece: bytes) -> bytes:
@@ -81,7 +81,7 @@ def test_a_connection_that_is_kept(run, open_api) -> None:
     async def main() -> None:
         async with open_api() as api:
             request = head("/databases/db/bulk_insert") + chunk(body_of(3)) + chunk(b"")
-            answers = await api.door.ask(request + b"GET /build/version HTTP/1.1\r\nHost: a\r\n\r\n")
+            answers = await api.door.ask(request + b"GET /build/version HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert [answer.status for answer in answers] == [201, 200]
 
     run(main())

@@ -49,7 +49,7 @@ ROUTES = [Route("GET", f"/{handler.__name__}", handler, Permission.NONE) for han
 
 
 def request_for(path, size, kind, coding):
-    return f"GET {path}?{size}-{kind} HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {coding}\r\n\r\n".encode()
+    return f"GET {path}?{size}-{kind} HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: {coding}\r\n\r\n".encode()
 
 
 @pytest.fixture(autouse=True, params=MODES)

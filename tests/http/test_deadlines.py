@@ -23,11 +23,11 @@ SHORT = ListenerLimits(header_timeout_ms=100, idle_timeout_ms=300, linger_ms=50,
     ("sent", "status"),
     [
         (b"GET /echo HTT", 408),
-        (b"GET /echo HTTP/1.1\r\nHost: a\r\nX: ", 408),
-        (b"POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nabc", 408),
-        (b"POST /count HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nabc", 408),
+        (b"GET /echo HTTP/1.1\r\nHost: localhost\r\nX: ", 408),
+        (b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\nabc", 408),
+        (b"POST /count HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\nabc", 408),
         (b"", None),
-        (b"GET /echo HTTP/1.1\r\nHost: a\r\n\r\n", 200),
+        (b"GET /echo HTTP/1.1\r\nHost: localhost\r\n\r\n", 200),
     ],
 )
 def test_slow_and_silent_clients(run, open_door, sent: bytes, status: int | None) -> None:

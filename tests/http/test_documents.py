@@ -142,7 +142,7 @@ def test_repeated_reads_answer_as_single_ones(run, open_api, more: str) -> None:
             reader, writer = await api.door.connect()
             for id in ids * 2:
                 target = f"/databases/db/docs?id={quote(id, safe='/')}"
-                writer.write(f"GET {target} HTTP/1.1\r\nHost: node:8080\r\n{more}\r\n".encode())
+                writer.write(f"GET {target} HTTP/1.1\r\nHost: localhost:8080\r\n{more}\r\n".encode())
                 received = b""
                 while not api.door.parse_whole(received):
                     received += await asyncio.wait_for(reader.read(65536), 2)
@@ -163,7 +163,8 @@ def test_repeated_writes(run, open_api) -> None:
             reader, writer = await api.door.connect()
 
             async def put(target: str, body: bytes):
-                head = f"PUT /databases/db/docs?id={target} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n"
+                head = f"PUT /databases/db/docs?id={target} HTTP/1.1\r\nHost: localhost\r\n"
+                head += f"Content-Length: {len(body)}\r\n\r\n"
                 writer.write(head.encode() + body)
                 received = b""
                 while not api.door.parse_whole(received):
@@ -200,7 +201,8 @@ def test_a_connection_outlives_its_database(run, open_api) -> None:
             reader, writer = await api.door.connect()
 
             async def ask(method: str, body: bytes) -> int:
-                head = f"{method} /databases/db/docs?id=a HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n"
+                head = f"{method} /databases/db/docs?id=a HTTP/1.1\r\nHost: localhost\r\n"
+                head += f"Content-Length: {len(body)}\r\n\r\n"
                 writer.write(head.encode() + body)
                 received = b""
                 while not api.door.parse_whole(received):
@@ -245,12 +247,12 @@ def test_head_of_a_document_tells_no_wrong_length(run, open_api) -> None:
         async with open_api() as api:
             target = "/databases/db/docs?id=users/1"
             await api.json("PUT", target, user("ada"), 201)
-            sent = f"HEAD {target} HTTP/1.1\r\nHost: a\r\n\r\n".encode()
+            sent = f"HEAD {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
             answer = await api.door.send(sent + sent)
             assert answer.count(b"HTTP/1.1 200 OK") == 2 and b"ETag" in answer
             assert b"Content-Length" not in answer
             length = len((await api.call("GET", "/build/version")).body)
-            answer = await api.door.send(b"HEAD /build/version HTTP/1.1\r\nHost: a\r\n\r\n")
+            answer = await api.door.send(b"HEAD /build/version HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert b"Content-Length: %d\r\n" % length in answer
 
     run(main())

@@ -13,12 +13,13 @@ from pynori.http.core.response import Response
 SEEDS = range(12)
 MUTATIONS = 40  # exchanges of one seed
 REQUESTS = (
-    b'GET /databases/db/docs?id=users%2F1&include=a HTTP/1.1\r\nHost: a\r\nIf-None-Match: "x"\r\n\r\n',
-    b'POST /whole HTTP/1.1\r\nHost: a\r\nContent-Length: 11\r\n\r\n{"a":[1,2]}',
-    b"POST /whole HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n3;x=y\r\nabc\r\n0\r\n\r\n",
-    b"POST /stream HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n"
+    b'GET /databases/db/docs?id=users%2F1&include=a HTTP/1.1\r\nHost: localhost\r\nIf-None-Match: "x"\r\n\r\n',
+    b'POST /whole HTTP/1.1\r\nHost: localhost\r\nContent-Length: 11\r\n\r\n{"a":[1,2]}',
+    b"POST /whole HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+    b"5\r\nhello\r\n3;x=y\r\nabc\r\n0\r\n\r\n",
+    b"POST /stream HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n"
     b"Expect: 100-continue\r\n\r\n2\r\nab\r\n0\r\n\r\n",
-    b"POST /stream HTTP/1.1\r\nHost: a\r\nContent-Encoding: gzip\r\nContent-Length: 3\r\n\r\n\x1f\x8b\x08",
+    b"POST /stream HTTP/1.1\r\nHost: localhost\r\nContent-Encoding: gzip\r\nContent-Length: 3\r\n\r\n\x1f\x8b\x08",
 )
 LINES = (b"Content-Length: 5\r\n", b"Transfer-Encoding: chunked\r\n", b"Connection: close\r\n")
 PIECES = (b"\r\n", b"\n", b"\0", b"\xff", b" ", b":", b"\r\n\r\n", *LINES)

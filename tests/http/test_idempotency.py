@@ -29,7 +29,7 @@ WRITES = {
 
 
 def message(body: bytes = b"", key: str = "one", query: str = "") -> bytes:
-    fields = f"Host: a\r\nPynori-Idempotency-Key: {key}\r\nContent-Length: {len(body)}\r\n"
+    fields = f"Host: localhost\r\nPynori-Idempotency-Key: {key}\r\nContent-Length: {len(body)}\r\n"
     head = f"POST /write{query} HTTP/1.1\r\n{fields}\r\n"
     return head.encode() + body
 
@@ -103,7 +103,7 @@ def test_a_repetition_waits_for_the_first_request(run) -> None:
         async with opened_door(handler.routes) as door:
             requests = asyncio.gather(*(door.ask(message()) for _ in range(5)))
             await handler.started.wait()
-            assert (await door.ask(b"GET /none HTTP/1.1\r\nHost: a\r\n\r\n"))[0].status == 400
+            assert (await door.ask(b"GET /none HTTP/1.1\r\nHost: localhost\r\n\r\n"))[0].status == 400
             handler.released.set()
             assert [response.body for (response,) in await requests] == [b"1"] * 5
 

@@ -80,7 +80,9 @@ def test_an_upload_that_never_ends(open_api, run, monkeypatch: pytest.MonkeyPatc
     async def main() -> None:
         async with open_api() as api:
             _, writer = await asyncio.open_connection("127.0.0.1", int(api.server.url.rpartition(":")[2]))
-            head = f"POST {IMPORT}&operation-id=7 HTTP/1.1\r\nHost: node\r\nContent-Length: {len(lines) + 1}\r\n\r\n"
+            head = (
+                f"POST {IMPORT}&operation-id=7 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(lines) + 1}\r\n\r\n"
+            )
             writer.write(head.encode() + lines)
             while not await count(api):
                 await asyncio.sleep(0.01)

@@ -198,7 +198,7 @@ def test_reset_is_a_method(open_api: Callable[..., Any], run: Run) -> None:
             reader, writer = await api.door.connect()
             for _ in range(2):
                 for method in (b"RESET", b"GET", b"PATCH"):
-                    writer.write(method + b" /databases/db/indexes?name=People HTTP/1.1\r\nHost: x\r\n\r\n")
+                    writer.write(method + b" /databases/db/indexes?name=People HTTP/1.1\r\nHost: localhost\r\n\r\n")
                     head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 5)
                     size = int(head.lower().split(b"content-length: ")[1].split(b"\r\n")[0])
                     body = await reader.readexactly(size)

@@ -145,7 +145,7 @@ def test_refusals_name_limit_value_and_way_out(run: Any, open_api: Any) -> None:
         async with open_api() as api:
             for name, body in bodies.items():
                 check(name, await api.call("PUT", f"{DB}/docs?id=a", body), value_of(name))
-            head = f"PUT {DB}/docs?id=a HTTP/1.1\r\nHost: a\r\nContent-Length: 999999999\r\n\r\n"
+            head = f"PUT {DB}/docs?id=a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 999999999\r\n\r\n"
             (answer,) = await api.door.ask(head.encode())
             check("REQUEST_BODY_SIZE_BYTES_MAX", answer, limits.REQUEST_BODY_SIZE_BYTES_MAX)
             api.server.scripts.workers.limits = ScriptLimits(time_ms=20)

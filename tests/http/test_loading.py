@@ -79,7 +79,7 @@ def test_what_keeps_a_database_loaded(on_disk: OnDisk) -> None:
             await api.json("PUT", f"{DB}/docs?id=large/{number}", {"Text": "x" * 2_000_000}, 201)
         await unload(api)
         reader, writer = await api.door.connect()
-        writer.write(f"GET {DB}/streams/docs HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
+        writer.write(f"GET {DB}/streams/docs HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
         head = await reader.readuntil(b"\r\n\r\n")
         assert await stays(api)
         (response,) = api.door.parse(head + await reader.read())
@@ -99,7 +99,7 @@ def test_a_connection_that_repeats_itself(on_disk: OnDisk, method: str, status: 
         rest = "\r\n" if method == "GET" else "Content-Length: 2\r\n\r\n{}"
         await api.json("PUT", f"{DB}/docs?id=a", {}, 201)
         for number in range(8):
-            writer.write(f"{method} {DB}/docs?id=a HTTP/1.1\r\nHost: a\r\n{rest}".encode())
+            writer.write(f"{method} {DB}/docs?id=a HTTP/1.1\r\nHost: localhost\r\n{rest}".encode())
             assert (await reader.read(4_096)).split()[1] == status
             if number == 4:
                 await unload(api)

@@ -46,7 +46,7 @@ def test_files_are_sent_once(run, open_api) -> None:
             again = await api.call("GET", "/studio/studio.js", if_none_match=etag)
             assert (again.status, again.body, again.fields["etag"]) == (304, b"", etag)
             assert (await api.call("GET", "/studio/studio.css", if_none_match=etag)).status == 200
-            head = await api.door.send(b"HEAD /studio/studio.js HTTP/1.1\r\nHost: a\r\n\r\n")
+            head = await api.door.send(b"HEAD /studio/studio.js HTTP/1.1\r\nHost: localhost\r\n\r\n")
             size = (STUDIO / "studio.js").stat().st_size
             assert head.startswith(b"HTTP/1.1 200") and b"Content-Length: %d\r\n" % size in head
             assert head.endswith(b"\r\n\r\n")

@@ -45,7 +45,7 @@ class Sink:
 def random_request(dice: random.Random) -> list[bytes]:
     """In the pieces in which it arrives."""
     method = dice.choice([b"GET", b"HEAD", b"POST", b"POST", b"POST", b"PUT"])
-    fields = [b"Host: a:1", *dice.sample(FIELDS, dice.choice([0, 0, 1, 2]))]
+    fields = [b"Host: localhost:1", *dice.sample(FIELDS, dice.choice([0, 0, 1, 2]))]
     body = dice.choice([b"", b"{}", b"x" * 30])
     if dice.random() < 0.2:
         coding, body = dice.choice([(b"gzip", gzip.compress(body)), (b"zstd", zstd.compress(body)), (b"gzip", body)])
@@ -103,7 +103,7 @@ def test_a_body_that_does_not_come_is_refused(run, open_api) -> None:
 
     async def main() -> None:
         async with open_api() as api:
-            head = b"PUT /databases/db/docs?id=a HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n"
+            head = b"PUT /databases/db/docs?id=a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 7\r\n\r\n"
             assert await api.door.send(head + b"{") == b""
             reader, writer = await api.door.connect()
             for piece in (head, *(bytes([each]) for each in b'{"a":1}')):

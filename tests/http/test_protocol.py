@@ -20,7 +20,7 @@ from pynori.runtime.files.zstd import zstd
 from tests.waiting import until
 
 KIB = 1024
-HOST = b"Host: a\r\n"
+HOST = b"Host: localhost\r\n"
 
 
 def echo(request: Request) -> Response:
@@ -245,7 +245,7 @@ def test_unknown_routes_and_defects_have_error_bodies(run, open_door) -> None:
 
     async def main() -> None:
         async with open_door(ROUTES) as door:
-            (answer,) = await door.ask(b"PATCH /some/thing HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{}")
+            (answer,) = await door.ask(b"PATCH /some/thing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}")
             body = json.loads(answer.body)
             assert answer.status == 400
             assert "PATCH /some/thing" in body["Message"] and body["Error"].startswith(body["Type"])
@@ -387,7 +387,7 @@ def test_expect_continue(run, open_door) -> None:
 
     async def main() -> None:
         async with open_door(ROUTES) as door:
-            head = b"POST /echo HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
+            head = b"POST /echo HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
             reader, writer = await door.connect()
             writer.write(head % 3)
             assert await reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -414,7 +414,7 @@ def test_streamed_body_holds_the_sender_back(run, open_door) -> None:
         async with open_door([Route("POST", "/count", count_after_pause, NONE, Body.STREAM)]) as door:
             reader, writer = await door.connect()
             total = 24 * KIB * KIB
-            writer.write(b"POST /count?ms=2 HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % total)
+            writer.write(b"POST /count?ms=2 HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % total)
             peak = 0
 
             async def watch() -> None:
@@ -445,7 +445,7 @@ def test_answer_before_the_body_ends(run, open_door) -> None:
     async def main() -> None:
         async with open_door(ROUTES) as door:
             reader, writer = await door.connect()
-            writer.write(b"POST /first HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
+            writer.write(b"POST /first HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
             (answer,) = door.parse(await asyncio.wait_for(reader.read(), 2))
             assert (answer.status, answer.body, answer.fields["connection"]) == (201, b"abc", "close")
             writer.close()
@@ -458,7 +458,7 @@ def test_streamed_body_that_breaks(run, open_door) -> None:
 
     async def main() -> None:
         async with open_door(ROUTES) as door:
-            head = b"POST /count HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
+            head = b"POST /count HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
             (answer,) = await door.ask(head + b"3\r\nabc\r\nzz\r\n")
             assert answer.status == 400
             _, writer = await door.connect()

@@ -37,7 +37,7 @@ def ask(run, open_door):
     responses = []
 
     async def exchange(target: str, *field_lines: str) -> None:
-        head = "\r\n".join([f"GET {target} HTTP/1.1", "Host: a", *field_lines, "", ""])
+        head = "\r\n".join([f"GET {target} HTTP/1.1", "Host: localhost", *field_lines, "", ""])
         async with open_door(ROUTES) as door:
             (response,) = await door.ask(head.encode())
         assert response.status == 200, response.body
@@ -73,10 +73,10 @@ def test_a_large_cookie_is_not_refused(ask, size_bytes: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "url"), [("http://b:81/?x=1", "/?x=1"), ("HTTPS://b:81?x=/", "/?x=/"), ("http://b:81", "/")]
+    ("target", "url"), [("http://[::1]:81/?x=1", "/?x=1"), ("HTTPS://[::1]:81?x=/", "/?x=/"), ("http://[::1]:81", "/")]
 )
 def test_a_whole_url_is_not_refused_and_replaces_the_host(ask, target: str, url: str) -> None:
-    assert json.loads(ask(target).body) == {"url": url, "host": "b:81"}
+    assert json.loads(ask(target).body) == {"url": url, "host": "[::1]:81"}
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_a_failed_stream_does_not_end_with_a_whole_line(run, open_door) -> None:
     async def main() -> None:
         async with open_door(ROUTES) as door:
             reader, writer = await door.connect()
-            writer.write(b"GET /lines?fail=true HTTP/1.1\r\nHost: a\r\n\r\n")
+            writer.write(b"GET /lines?fail=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
             received = await reader.read()
             writer.close()
         assert LINE in received

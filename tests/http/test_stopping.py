@@ -81,7 +81,7 @@ def test_a_bulk_insert_is_canceled_and_keeps_what_it_has_committed(run: Callable
     async def main() -> None:
         async with opened_api() as api:
             reader, writer = await api.door.connect()
-            head = f"POST {DB}/bulk_insert HTTP/1.1\r\nHost: a\r\nContent-Length: 9999\r\n\r\n"
+            head = f"POST {DB}/bulk_insert HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999\r\n\r\n"
             writer.write(f"{head}[{json.dumps(SAVE['Commands'][0])},".encode())
 
             async def read() -> Answer:

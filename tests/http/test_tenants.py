@@ -28,7 +28,9 @@ class Client:
         return self
 
     async def ask(self, method: str = "GET", path: str = f"{DB}/docs?id=a", body: bytes = b"") -> Answer:
-        self.writer.write(f"{method} {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        self.writer.write(
+            f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+        )
         return await self.answer()
 
     async def answer(self) -> Answer:
@@ -38,7 +40,7 @@ class Client:
 
     async def begin_upload(self) -> int:
         """A PUT that lacks its two bytes; the status is 100 when it is under way."""
-        fields = "Host: a\r\nContent-Length: 2\r\nExpect: 100-continue"
+        fields = "Host: localhost\r\nContent-Length: 2\r\nExpect: 100-continue"
         self.writer.write(f"PUT {DB}/docs?id=b HTTP/1.1\r\n{fields}\r\n\r\n".encode())
         return (await self.answer()).status
 
@@ -108,7 +110,7 @@ def test_connections(run, open_api) -> None:
             await limit(api, MaxConnections=2)
             await stranger.become(api, Caller(Permission.READ))
             assert (await stranger.ask()).status == 403
-            watcher.writer.write(f"GET {DB}/changes HTTP/1.1\r\nHost: a\r\n{SOCKET}==\r\n\r\n".encode())
+            watcher.writer.write(f"GET {DB}/changes HTTP/1.1\r\nHost: localhost\r\n{SOCKET}==\r\n\r\n".encode())
             assert (await watcher.answer()).status == 101
             assert [(await reader.ask()).status for _ in range(3)] == [200] * 3
             assert refuses(await early.ask(), 503, "MaxConnections (2)")

@@ -637,7 +637,7 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
 
         async def ask(age, options, more=""):
             body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": age}})
-            fields = f"Host: a\r\nContent-Length: {len(body)}\r\nAccept-Encoding: gzip\r\n{more}"
+            fields = f"Host: localhost\r\nContent-Length: {len(body)}\r\nAccept-Encoding: gzip\r\n{more}"
             writer.write(f"POST /databases/db/queries?queryHash={age}{options} HTTP/1.1\r\n{fields}\r\n{body}".encode())
             received = b""
             while not (found := door.parse_whole(received)):

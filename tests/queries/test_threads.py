@@ -152,7 +152,9 @@ def test_a_query_ends_when_its_client_leaves(desk: Run, path: str) -> None:
         slow = "declare function slow() { for (const end = Date.now() + 20; Date.now() < end;); return 1 }"
         body = json.dumps({"Query": slow + " from @all_docs as d select { n: slow() }"})
         _, writer = await desk.api.door.connect()
-        writer.write(f"POST /databases/db/{path} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n".encode())
+        writer.write(
+            f"POST /databases/db/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n".encode()
+        )
         writer.write(body.encode())
         for is_listed in (True, False):
             while bool(await desk.api.json("GET", "/databases/db/debug/queries/running")) is not is_listed:

@@ -54,7 +54,7 @@ def test_a_session_that_goes_wrong_ends_with_its_reason(sent: bytes, expected: l
 def test_workers_use_the_address_that_the_client_used(run: Callable) -> None:  # noqa: F811
     async def main() -> None:
         async with opened_api() as api:
-            for own, told in (("", "node:8080"), ("tcp://0.0.0.0:7", "node:7"), ("tcp://other:7", "other:7")):
+            for own, told in (("", "localhost:8080"), ("tcp://0.0.0.0:7", "localhost:7"), ("tcp://other:7", "other:7")):
                 api.server.tcp_url = own
                 assert (await api.json("GET", "/info/remote-task/tcp?tag=Subscription/db"))["Url"] == f"tcp://{told}"
 

@@ -82,6 +82,7 @@ class Shared:
     ) -> None: ...  # fmt: skip
     @property
     def heads(self) -> dict[int, bytes]: ...
+    def restrict_hosts(self, is_own_host: Callable[[bytes], bool]) -> None: ...
 
 class Wire:
     listener: Any

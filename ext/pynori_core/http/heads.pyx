@@ -1,8 +1,9 @@
 """Reads plain requests, which are nearly all that clients send, without the callbacks of a general parser.
 
 A request is plain if it is HTTP/1.1 in its strictest spelling: a common method, a path, printable ASCII, no field
-twice, a valid Host, one way to end the body, and no field that asks for more than one response. The reader refuses
-nothing. Whatever is not plain is left to llhttp and `check_head`, which accept each plain request with the same result.
+twice, a Host of this server, one way to end the body, and no field that asks for more than one response. The reader
+refuses nothing. Whatever is not plain is left to llhttp and `check_head`, which accept each plain request with the same
+result.
 
 The *head* of a request is its request line and its header *fields*. Clients send nearly the same head each time, so
 the reader remembers the last one. An identical block of fields reuses the same dict, and otherwise each line that is
@@ -54,6 +55,8 @@ cdef class PlainReader:
     cdef str path                      # of the last request
     cdef Py_ssize_t body_offset        # of the last request
     cdef Py_ssize_t length             # of its body, or CHUNKED
+    cdef object is_own_host            # says whether the server has the name in a Host field; None: it has any name
+    cdef bytes own_host                # the last value for which that has returned True
 
     def __cinit__(self):
         self.lines = []
@@ -85,6 +88,8 @@ cdef class PlainReader:
             line = self.field_line(count, here, end)
             if line is None or line.role == UNUSUAL or count == FIELDS_MAX:
                 return False
+            if line.role == HOST and not self.accepts_host(line.value):
+                return False
             if line.role == LENGTH or line.role == CODING:
                 self.length = int(line.value) if line.role == LENGTH else CHUNKED
             roles |= 1 << line.role
@@ -96,6 +101,14 @@ cdef class PlainReader:
         if not roles & (1 << HOST) or (roles & (1 << LENGTH) and roles & (1 << CODING)):
             return False
         self.block, self.fields, self.keep_alive = text[:here + 2 - text], fields, not roles & (1 << CLOSE)
+        return True
+
+    cdef bint accepts_host(self, bytes host) except -1:
+        if self.is_own_host is None or host == self.own_host:
+            return True
+        if not self.is_own_host(host):
+            return False
+        self.own_host = host
         return True
 
     cdef const char* read_line(self, const char* text, const char* end, RequestBase request) except? NULL:

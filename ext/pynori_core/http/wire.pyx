@@ -71,6 +71,10 @@ cdef class Shared:
         self.reader = PlainReader.__new__(PlainReader)
         self.transport_codings = frozenset()
 
+    def restrict_hosts(self, is_own_host):
+        """Leave a request to the parser unless this function accepts its Host field. Call it before the first one."""
+        self.reader.is_own_host = is_own_host
+
 
 cdef class Wire:
     """Base of a connection. The Python half defines what is called here on self and not defined here."""

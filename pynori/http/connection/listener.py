@@ -37,6 +37,7 @@ from pynori.http.connection.protocol import Connection
 from pynori.http.connection.subscription_workers import worker_protocol
 from pynori.http.connection.token_protocol import ProxyConnection, TokenConnection
 from pynori.http.connection.token_watch import TokenWatch
+from pynori.http.connection.unsecured import LocalUsers, OwnNames
 from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, NOBODY, Permission
 from pynori.http.core.audit import address_of
@@ -132,6 +133,8 @@ class Listener:
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
         self.door: Door | None = None
+        self.own_names: OwnNames | None = None  # None: it responds to any name
+        self.local_users: LocalUsers | None = None  # None: every user of the machine may connect
         self.token_watch: TokenWatch | None = None if main is None else main.token_watch  # of a secured server
         self._is_main = main is None
         self.audit: AuditLog | None = None
@@ -167,6 +170,8 @@ class Listener:
                 self.server.tls.choose_context, self.last_answer(BadRequest(NOT_TLS)), self.budget
             )
             self.server.metrics.add_source(self._handshake_families)
+        else:
+            self._restrict_callers()
         await self._listen(address, self._admitting(accept))
 
     def _admitting(self, accept: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
@@ -188,6 +193,15 @@ class Listener:
             self.close()
             raise
         self._sockets.append(listening)
+
+    def _restrict_callers(self) -> None:
+        """Limit who gets in at an address without TLS."""
+        self._restrict_names()
+        self.local_users = LocalUsers(self.server.settings)
+
+    def _restrict_names(self) -> None:
+        self.own_names = OwnNames(self.server.settings)
+        self.shared.restrict_hosts(self.own_names.has)
 
     async def listen_for_proxies(self, address: Address) -> Address:
         """Also serve the declared proxies at an address without TLS, and return it with the port that was bound."""
@@ -248,6 +262,8 @@ class Listener:
             self.handshakes.close()
         if self.door is not None:
             self.door.close()
+        if self.local_users is not None:
+            self.local_users.close()
         if self.token_watch is not None and self._is_main:
             self.token_watch.close()
         for transport in self._given_away:
@@ -260,7 +276,7 @@ class Listener:
         self._ticker.cancel()
 
     def opened(self, connection: Connection) -> None:
-        """Register a new connection, or turn it away with status 503 if the listener is draining."""
+        """Register a new connection, or turn it away if the listener is draining or its user is not allowed."""
         transport = connection.transport
         assert transport is not None
         if self.shared.draining:
@@ -273,6 +289,8 @@ class Listener:
             connection.caller = replace(ANYBODY, address=address_of(transport))
         if self._is_frozen:
             transport.set_protocol(_Deaf(connection))
+        elif self.local_users is not None and (refusal := self.local_users.refusal(transport)):
+            connection.reject(refusal)
 
     def _count_sockets(self) -> int:
         return len(self.connections) if self.network is None else self.network.socket_count

@@ -31,6 +31,11 @@ class _ProbeListener(Listener):
         bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
         super().__init__(main.server, router, bounds, main)
 
+    def _restrict_callers(self) -> None:
+        """Serve every user, since probes run as users of their own. Check names only if responses name databases."""
+        if self.server.settings.health_details:
+            self._restrict_names()
+
 
 async def listen_for_probes(main: Listener, address: Address) -> Listener:
     """Answer probes about the server behind `main`. Raises: as `sockets.listen`."""

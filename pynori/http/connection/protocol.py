@@ -34,6 +34,7 @@ from pynori_core.http import Shared, Wire
 from pynori.errors import BadRequest, OperationCanceled, OutcomeNotKnown, Overloaded, PynoriError
 from pynori.http.authentication.proxies import FORWARDED_FOR
 from pynori.http.connection.admission import Admission
+from pynori.http.connection.unsecured import OwnNames
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
@@ -84,6 +85,7 @@ class ConnectionListener(RequestListener, Protocol):
     loop: asyncio.AbstractEventLoop
     shared: Shared
     gates: Mapping[str, Gate]  # of the databases that limit connections or requests, by lower-case name
+    own_names: OwnNames | None  # None: it responds to any name
     linger_s: float  # how long a closed connection waits for its peer to close too
 
     def opened(self, connection: Connection) -> None:
@@ -244,6 +246,7 @@ class Connection(Wire, asyncio.Protocol):
         request = self.make_request(version)
         try:
             check_head(request, version)
+            self.check_host(request)
             if request.route.body is not Body.NONE:
                 request.route.admit(request)  # nothing is read that the caller may not send
                 if self.listener.gates and self.current is None and not self.queue:
@@ -263,6 +266,13 @@ class Connection(Wire, asyncio.Protocol):
         if b"expect" in request.fields and version == "1.1":
             self.continue_due = True
             self.send_continue()
+
+    def check_host(self, request: Request) -> None:
+        """Raise Forbidden if the listener responds only to its own names, and the request has another."""
+        names = self.listener.own_names
+        host = request.fields.get(b"host")
+        if names is not None and host is not None and not names.has(host):
+            request.refuse(names.refusal(host))
 
     def make_request(self, version: str) -> Request:
         """Build the request for the parsed head. Without a route, it gets one that responds with the error."""

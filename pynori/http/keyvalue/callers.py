@@ -10,6 +10,7 @@ from dataclasses import replace
 from pynori_core.rpc import Call
 
 from pynori.errors import Forbidden, PynoriError
+from pynori.http.connection.unsecured import LocalUsers
 from pynori.http.core.access import ANYBODY, KEYS, NAMESPACE_PREFIX, OPERATOR, Caller, Permission
 from pynori.http.core.audit import AuditLine, address_of
 from pynori.http.handlers.keyvalue import lacks, scope_of
@@ -21,7 +22,7 @@ from pynori.server.security.audit import AuditLog
 
 
 class CallerConnection(Connection):
-    """The connection of a known caller, or of anybody on an unsecured address."""
+    """The connection of a caller, whose permissions decide which methods it has."""
 
     def __init__(self, shared: Shared, audit: AuditLog | None) -> None:
         super().__init__(shared)
@@ -90,6 +91,24 @@ def may_call(caller: Caller, route: Route) -> bool:
     if route.method.service in (methods.NAMESPACES, methods.LOCKS, methods.META):
         scopes += [name for name in caller.databases if name.startswith(NAMESPACE_PREFIX)]
     return any(route.permission <= caller.held(scope) for scope in scopes)
+
+
+class UnsecuredConnection(CallerConnection):
+    """A connection without TLS. If a user who is not allowed has made it, each call fails with that reason."""
+
+    def __init__(self, shared: Shared, audit: AuditLog | None, users: LocalUsers) -> None:
+        super().__init__(shared, audit)
+        self._users = users
+        self._user_refusal: Forbidden | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._user_refusal = self._users.refusal(transport)
+        if self._user_refusal is not None:
+            self.routes = {}
+
+    def refusal(self, call: Call) -> PynoriError | RpcError:
+        return self._user_refusal or super().refusal(call)
 
 
 class StrangerConnection(Connection):

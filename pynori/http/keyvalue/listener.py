@@ -18,7 +18,7 @@ from pynori.http.connection.listener import CHANNEL_PATH, Listener
 from pynori.http.connection.protocol import Connection
 from pynori.http.core.router import Router
 from pynori.http.keyvalue.admin import admin_routes
-from pynori.http.keyvalue.callers import CallerConnection
+from pynori.http.keyvalue.callers import CallerConnection, UnsecuredConnection
 from pynori.http.keyvalue.keys import KeyMethods
 from pynori.http.keyvalue.namespaces import NamespaceMethods
 from pynori.http.keyvalue.token_calls import TokenCallConnection
@@ -74,14 +74,19 @@ class RpcListener(Listener):
         self.rpc.cluster_id = self.server.state.topology_id.encode()
 
     async def start(self, address: Address) -> None:
-        connect = partial(CallerConnection, self.rpc, self.audit)
-        accept_rpc: Accept = connect
-        accept_http: Accept = partial(Connection, self)
-        if self.server.tls is not None:
+        accept_rpc: Accept
+        accept_http: Accept
+        if self.server.tls is None:
+            self._restrict_callers()
+            assert self.local_users is not None
+            accept_rpc = partial(UnsecuredConnection, self.rpc, self.audit, self.local_users)
+            accept_http = partial(Connection, self)
+        else:
             from pynori.http.connection.authentication import Door
             from pynori.http.keyvalue.secured import Contexts, RpcArrival
 
             self.door = Door(self.server, self.budget, partial(Connection, self), self.last_answer)
+            connect = partial(CallerConnection, self.rpc, self.audit)
             self._rpc_door = Door(self.server, self.budget, connect, lambda _: b"")
             assert self.token_watch is not None
             self._rpc_door.connect_for_tokens = partial(TokenCallConnection, self.rpc, self.audit, self.token_watch)

@@ -39,19 +39,20 @@ IDENTIFIERS = (
 )
 ARRAYS = (b'[{"a":[1,2]},"x]",3 ,\n{}]', b'["\\"",[[]],{"b":"}"}] ', b"[]")
 REQUESTS = (
-    b"GET /databases/db/docs?id=users%2F1&include=a&metadataOnly=true HTTP/1.1\r\nHost: a\r\n\r\n",
-    b'PUT /databases/db/docs?id=users%2F1 HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n{"a":1}',
-    b"POST /databases/db/docs HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
+    b"GET /databases/db/docs?id=users%2F1&include=a&metadataOnly=true HTTP/1.1\r\nHost: localhost\r\n\r\n",
+    b'PUT /databases/db/docs?id=users%2F1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 7\r\n\r\n{"a":1}',
+    b"POST /databases/db/docs HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
     b'9\r\n{"Ids":[]\r\n1;x=y\r\n}\r\n0\r\n\r\n',
-    b"POST /databases/db/bulk_docs HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 73\r\n\r\n"
+    b"POST /databases/db/bulk_docs HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 73\r\n\r\n"
     b'{"Commands":[{"Id":"a/1","Type":"PUT","Document":{"a":1},"ChangeVector":""}]}',
-    b"POST /databases/db/multi_get HTTP/1.1\r\nHost: a\r\nContent-Length: 60\r\n\r\n"
+    b"POST /databases/db/multi_get HTTP/1.1\r\nHost: localhost\r\nContent-Length: 60\r\n\r\n"
     b'{"Requests":[{"Url":"/databases/db/docs","Query":"?id=a/1"}]}',
-    b'GET /databases/db/stats HTTP/1.1\r\nHost: a\r\nConnection: close\r\nIf-None-Match: "A:1"\r\n\r\n',
-    b"POST /databases/db/docs HTTP/1.1\r\nHost: a\r\nContent-Encoding: gzip\r\nContent-Length: 3\r\n\r\n\x1f\x8b\x08",
-    b"GET / HTTP/1.0\r\n\r\nGET /build/version HTTP/1.1\r\nHost: a\r\n\r\n",
-    b"GET /databases/db/changes HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n",
-    b"DELETE /databases/db/docs?id=a%00%ff HTTP/1.1\r\nHost: a\r\nContent-Length: 0, 0\r\n\r\n",
+    b'GET /databases/db/stats HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nIf-None-Match: "A:1"\r\n\r\n',
+    b"POST /databases/db/docs HTTP/1.1\r\nHost: localhost\r\nContent-Encoding: gzip\r\nContent-Length: 3\r\n\r\n"
+    b"\x1f\x8b\x08",
+    b"GET / HTTP/1.0\r\n\r\nGET /build/version HTTP/1.1\r\nHost: localhost\r\n\r\n",
+    b"GET /databases/db/changes HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n",
+    b"DELETE /databases/db/docs?id=a%00%ff HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0, 0\r\n\r\n",
 )
 LINQ = (
     "from u in docs.Users select new { u.Name, u.Age, City = u.Address.City, Long = u.Name.Length > 3 }",

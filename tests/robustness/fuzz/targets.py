@@ -387,7 +387,7 @@ class Door:
         server = await Server.start(Settings(run_in_memory=True))
         self.listener = Listener(server, Router(ROUTES), ListenerLimits())
         body = b'{"DatabaseName":"db"}'
-        target = b"PUT /admin/databases?name=db&replicationFactor=1 HTTP/1.1\r\nHost: a\r\n"
+        target = b"PUT /admin/databases?name=db&replicationFactor=1 HTTP/1.1\r\nHost: localhost\r\n"
         await self.exchange([target + b"Content-Length: %d\r\n\r\n" % len(body) + body], 0.05)
 
     async def exchange(self, pieces: list[bytes], wait_s: float = 0) -> None:

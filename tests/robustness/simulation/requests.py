@@ -31,7 +31,7 @@ class SimulatedDb(Db):
     def send(self, method, path, body=None, headers=None, **query) -> Reply:
         data = body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
         target = f"{'' if path.startswith(SERVER_PATHS) else self._prefix}{path}?{urlencode(query)}"
-        head = f"{method} {target} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(data)}\r\n\r\n"
+        head = f"{method} {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(data)}\r\n\r\n"
         return self._cluster.run(self._exchange(head.encode() + data))
 
     async def _exchange(self, request: bytes) -> Reply:

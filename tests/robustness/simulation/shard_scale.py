@@ -105,7 +105,9 @@ class Cluster:
         node = self.nodes[0]
         transport, exchange = await node.loop.create_connection(Exchange, node.name, 8080)
         assert isinstance(exchange, Exchange)
-        transport.write(f"{method} {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(data)}\r\n\r\n".encode() + data)
+        transport.write(
+            f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(data)}\r\n\r\n".encode() + data
+        )
         response = await exchange.ended
         transport.abort()
         assert response is not None and response.status < 300, response

@@ -128,10 +128,14 @@ def test_a_server_works_behind_nginx(tmp_path):
     (tmp_path / "nginx.conf").write_text(settings)
     url = f"http://localhost:{outer}/pynori"
     serve = ["serve", f"--url=127.0.0.1:{inner}", f"--rpc-addr=127.0.0.1:{free_port()}", "--run-in-memory"]
+    serve += ["--allowed-users=nobody", "--allowed-hosts=db.example"]  # When root starts nginx, it runs as nobody.
     with started([*PYNORI, *serve]), started(["nginx", "-e", "stderr", "-c", tmp_path / "nginx.conf"]):
         wait_until(lambda: fetch(f"{url}/admin/databases?name=Shop", b'{"DatabaseName": "Shop"}', "PUT"), 60)
         large_cookie = urllib.request.Request(f"{url}/databases", headers={"Cookie": "sso=" + "a" * 30_000})
         assert urllib.request.urlopen(large_cookie).status == 200
+        assert urllib.request.urlopen(urllib.request.Request(f"{url}/databases", headers={"Host": "db.example"})).read()
+        with pytest.raises(urllib.error.HTTPError, match="403"):
+            urllib.request.urlopen(urllib.request.Request(f"{url}/databases", headers={"Host": "news.example"}))
         assert urllib.request.urlopen(f"{url}/").url == f"{url}/studio/index.html"
         assert json.loads(fetch(f"{url}/topology?name=Shop"))["Nodes"][0]["Url"] == f"http://localhost:{outer}"
         assert fetch(f"{url}/databases/Shop/docs?id=a%26b", json.dumps({"a": "x" * 3_000_000}).encode(), "PUT")

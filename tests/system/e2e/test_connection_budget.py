@@ -20,8 +20,8 @@ from tests.waiting import until, wait_until
 
 FILES_MAX = 256
 WAIT_S = 60
-READ = b"GET /databases/d/docs?id=a HTTP/1.1\r\nHost: a\r\n\r\n"
-UNFINISHED_WRITE = b"PUT /databases/d/docs?id=b HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{"
+READ = b"GET /databases/d/docs?id=a HTTP/1.1\r\nHost: localhost\r\n\r\n"
+UNFINISHED_WRITE = b"PUT /databases/d/docs?id=b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{"
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def test_probes_pass_when_all_connections_are_busy(server: ServerProcess) -> Non
     """Requests in progress stay, and those that find no place get a counted 503."""
     with ExitStack() as stack:
         writers = [connect(server, stack, UNFINISHED_WRITE) for _ in range(FILES_MAX)]
-        assert response_of(connect(server, stack, b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n")).status == 200
+        assert response_of(connect(server, stack, b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")).status == 200
         assert response_of(writers[-1]).status == 503
         writers[0].sendall(b"}")
         assert response_of(writers[0]).status == 201
