@@ -280,6 +280,7 @@ class OrderKind(Enum):
     LONG = "long"
     DOUBLE = "double"
     ALPHANUMERIC = "alphaNumeric"
+    UNACCENTED = "unaccented"
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,6 +45,7 @@ _ORDER_KINDS: Final = {
     "long": OrderKind.LONG,
     "double": OrderKind.DOUBLE,
     "alphanumeric": OrderKind.ALPHANUMERIC,
+    "unaccented": OrderKind.UNACCENTED,
 }
 _DIRECTIONS: Final = {"asc": False, "ascending": False, "desc": True, "descending": True}
 
@@ -297,7 +298,7 @@ class Parser(ExpressionParser):
         if self.take_word("as"):
             spelt = _ORDER_KINDS.get(self.word())
             if spelt is None:
-                raise self.failed("'long', 'double', 'string' or 'alphaNumeric'")
+                raise self.failed("'long', 'double', 'string', 'alphaNumeric' or 'unaccented'")
             kind = spelt
             self.index += 1
         direction = _DIRECTIONS.get(self.word())

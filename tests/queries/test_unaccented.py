@@ -58,3 +58,24 @@ def test_other_scripts() -> None:
         assert search(db, "οδος") == {"Οδός", "ΟΔΟΣ"}
         assert search(db, "北京") == {"北京"}
         assert search(db, "한국") == {"한국"}
+
+
+def test_a_word_is_found_after_an_elision() -> None:
+    names = ["Pat O'Brien", "Ann O\u2019Brien", "Brien", "l'été", "Obrien"]
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name} for name in names])
+        assert search(db, "brien") == search(db, "bri*") == set(names[:3])
+        assert search(db, "ete") == {"l'été"}
+
+
+@pytest.mark.parametrize("direction", ["", "desc"])
+def test_an_order_as_unaccented_agrees_with_plain_python(direction: str) -> None:
+    chance = random.Random(SEED)
+    letters = [*"aÂeéEèsßzłlжёệ北", "e\u0301"]
+    words = ["".join(chance.choices(letters, k=chance.randint(1, 4))) for _ in range(600)]
+    with pynori.open("mem://") as db:
+        db.collection("People").put_many([{"Name": name} for name in [*words, 10, 9]])
+        names = [person["Name"] for person in db.query(f"from People order by Name as unaccented {direction}")]
+        ascending = names[::-1] if direction else names
+        assert ascending[:2] == [9, 10]
+        assert [fold(name.lower()) for name in ascending[2:]] == sorted(fold(word.lower()) for word in words)

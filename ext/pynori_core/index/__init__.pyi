@@ -100,6 +100,7 @@ class TextAnalyzer:
 # Flags that say how a key compares; without any, by value.
 ORDER_BY_TEXT: Final[int]  # every value by its text
 ORDER_BY_DIGITS: Final[int]  # the same, but runs of digits as numbers
+ORDER_UNACCENTED: Final[int]  # strings by the letters that `set_plain_letters` has given
 ORDER_BY_ID: Final[int]  # the id of the document instead of the field
 ORDER_NULLS_HIGH: Final[int]  # null and no value stand above all values
 ORDER_ONLY_NUMBERS: Final[int]  # what is neither a number nor a span counts as no value
@@ -561,3 +562,5 @@ class NativeAnalyzer(TextAnalyzer):
 
     analyzer: int
     def __init__(self, analyzer: int) -> None: ...
+
+def set_plain_letters(without_accents: Callable[[str], str]) -> None: ...

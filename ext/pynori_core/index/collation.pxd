@@ -9,6 +9,7 @@ cdef enum Collation:                   # flags; none: as the terms lie in the tr
     BY_ID = 4                          # not a field: the id of the entry's document, in lower case
     NULLS_HIGH = 8                     # null and no value stand above all values
     ONLY_NUMBERS = 16                  # what is neither a number nor a span counts as no value
+    UNACCENTED = 32                    # strings by their letters without accents; other values as they lie in the tree
 
 # Below, at or above 0. NULL: no value. With BY_ID both are ids.
 cdef int collate(int collation, const uint8_t* left, size_t left_size, const uint8_t* right,

@@ -69,7 +69,7 @@ cdef size_t key_write(const SortKey* key, const uint8_t* term, size_t size, uint
         out[0] = KEY_NO_VALUE_HIGH if key.collation & NULLS_HIGH else KEY_NO_VALUE_LOW
     else:
         out[0] = KEY_VALUE
-        if key.collation & (BY_TEXT | BY_DIGITS | BY_ID):
+        if key.collation & (BY_TEXT | BY_DIGITS | BY_ID | UNACCENTED):
             term = collated_text(key.collation, term, &size, text_room)
         written += key_runs(term, size, out + 1) if key.collation & BY_DIGITS else key_text(term, size, out + 1)
     if key.descending:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from array import array
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.base import xxh3_64_of
@@ -23,7 +24,9 @@ from pynori_core.index import (
     ORDER_KEYS_MAX,
     ORDER_NULLS_HIGH,
     ORDER_ONLY_NUMBERS,
+    ORDER_UNACCENTED,
     Matches,
+    set_plain_letters,
 )
 from pynori_core.scoring import fill_randomly, order_by_columns, scale_column
 
@@ -37,6 +40,7 @@ from pynori.queries.match.vectors import fused_ranks
 from pynori.queries.plan.grouping import GROUP_FIELDS
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Order, OrderKind, Path, is_call, is_id
+from pynori.text.filters import fold
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot, SortKey
@@ -232,9 +236,18 @@ def key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot, anywhere: A
         collation |= ORDER_BY_TEXT
     if order.kind in (OrderKind.LONG, OrderKind.DOUBLE) and _is_mixed(snapshot, field, anywhere):
         collation |= ORDER_ONLY_NUMBERS
+    if order.kind is OrderKind.UNACCENTED:
+        _prepare_plain_letters()
+        collation |= ORDER_UNACCENTED
     if has_high_nulls(order):
         collation |= ORDER_NULLS_HIGH
     return field.number, order.descending, collation
+
+
+@cache
+def _prepare_plain_letters() -> None:
+    """Give the engine its table of letters without accents. It takes milliseconds, so it waits for the first use."""
+    set_plain_letters(fold)
 
 
 def has_high_nulls(order: Order) -> bool:

@@ -2,11 +2,15 @@
 
 The sorted terms of a field are walked like a trie. Only beginnings that fit the word are followed, so the cost depends
 on the word and on the alphabet of the field, and not on the number of its terms.
+
+The standard analyzer keeps O'Brien and l'été as one term. Their letter and apostrophe are an *elision*, and a word is
+also looked for after each elision that the field has.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from string import ascii_lowercase
 from typing import TYPE_CHECKING, Final
 
 from pynori.errors import LimitExceeded
@@ -17,6 +21,7 @@ from pynori.text.filters import fold
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
+_ELISIONS: Final = [letter + apostrophe for letter in ascii_lowercase for apostrophe in "'\u2019"]
 _LAST_ASCII: Final = "\x7f"
 _LAST_CHARACTER: Final = "\U0010ffff"
 # An index orders terms only by their first bytes, and a step of the walk adds two characters.
@@ -32,24 +37,26 @@ class Spellings:
         self._snapshot = snapshot
         # By field and beginning: the characters outside ASCII that follow it, by their first letter without accents.
         self._alphabets: dict[tuple[int, str], dict[str, list[str]]] = {}
+        self._elisions: dict[int, list[str]] = {}  # by field
 
     def find_words(self, field: int, word: str, *, is_prefix: bool) -> list[str]:
-        """Return the word, and the beginnings of terms that differ from it only in accents.
+        """Return the word, and the beginnings of terms that differ from it only in accents or by an elision.
 
         With `is_prefix`, a spelling may end in a letter of which the word has only a part, as `straß` does for `stras`.
         """
         wanted = _without_accents(word)
         spellings = {word}
-        unvisited = [""] if wanted else []
+        unvisited = [(elision, elision) for elision in ("", *self._elisions_of(field))] if wanted else []
         while unvisited:
-            beginning = unvisited.pop()
-            plain = _without_accents(beginning)
+            elision, beginning = unvisited.pop()
+            plain = _without_accents(beginning.removeprefix(elision))
             if is_prefix and plain.startswith(wanted):
                 spellings.add(beginning)
             elif wanted.startswith(plain):
                 if plain == wanted:
                     spellings.add(beginning)  # It is extended too, since an accent may be a character of its own.
-                unvisited += self._extensions(field, beginning, wanted[len(plain) :][:1])
+                extensions = self._extensions(field, beginning, wanted[len(plain) :][:1])
+                unvisited += [(elision, extension) for extension in extensions]
             _check_count(len(spellings))
         return sorted(spellings)
 
@@ -69,6 +76,12 @@ class Spellings:
             ]
             _check_count(len(phrases))
         return phrases or [list(terms)]
+
+    def _elisions_of(self, field: int) -> list[str]:
+        if field not in self._elisions:
+            terms = self._snapshot.terms
+            self._elisions[field] = [elision for elision in _ELISIONS if terms(field, prefix=elision, limit=1)]
+        return self._elisions[field]
 
     def _extensions(self, field: int, beginning: str, letter: str) -> list[str]:
         """Return the beginnings of terms that have one more character: a form of `letter`, or an accent alone."""

@@ -71,6 +71,7 @@ def _refuse_clauses(query: Query) -> None:
         "an order as string or as alphaNumeric": any(
             order.kind in (OrderKind.STRING, OrderKind.ALPHANUMERIC) for order in query.order_by
         ),
+        "an order as unaccented": any(order.kind is OrderKind.UNACCENTED for order in query.order_by),
         f"more than {LOADS_MAX} loads": len(query.loads) > LOADS_MAX,
     }
     for clause, is_used in refused.items():
