@@ -9,7 +9,8 @@ the requests, and repeats those whose expectations fail.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -41,7 +42,7 @@ from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ReadCheck, ScriptReads, counter_guards
 from pynori.documents.view import PreparedDatabase, PreparedView, ViewedDocument, can_be_stored, is_large_document, key
-from pynori.errors import ConcurrencyError, JavaScriptError, LimitExceeded, from_engine
+from pynori.errors import ConcurrencyError, JavaScriptError, JavaScriptParseError, LimitExceeded, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
 from pynori.limits import (
@@ -167,7 +168,8 @@ class Patcher:
         elif isinstance(script, PatchScript):
             reads = ScriptReads(view)
             document = reads.marked(command.id, before) if is_unwritten else before
-            outcome = await self._call(script, document, command.id, view, reads.load, request.job)
+            with _naming(command):
+                outcome = await self._call(script, document, command.id, view, reads.load, request.job)
             is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
@@ -239,6 +241,17 @@ class Patcher:
             return outcome
         self.long += 1
         return await self._scripts.call_in_child(program, input, load, self._value_of, job)
+
+
+@contextmanager
+def _naming(command: PatchCommand) -> Iterator[None]:
+    """Add the id of the patched document to the error of a script, since one request may patch many."""
+    try:
+        yield
+    except JavaScriptError as error:
+        if not command.is_test and not isinstance(error, JavaScriptParseError):
+            error.args = (f"{error}, in the document '{command.id}'",)
+        raise
 
 
 def _has_left(view: PreparedView, command: PatchCommand, current: ViewedDocument) -> bool:

@@ -18,7 +18,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
-from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, PatchCommand, PatchResult, PatchScript
+from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, PATCHED, PatchCommand, PatchResult, PatchScript
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
@@ -111,12 +111,16 @@ async def run(
             isinstance(work, _Patching) and work.processed > processed_count
         ):  # a large batch has failed after its first part
             operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
-    return result_of(planned.request, processed_count, skipped_count, details)
+    return result_of(planned.request, processed_count, skipped_count, changed_count(work), details)
 
 
-def result_of(request: QueryRequest, total: int, skipped_count: int, details: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the result of an operation. Its `Total` includes the skipped deletes."""
+def result_of(
+    request: QueryRequest, total: int, skipped_count: int, changed: int, details: list[dict[str, Any]]
+) -> dict[str, Any]:
+    """Return the result of an operation. Its `Total` includes the skipped deletes, and patches that changed nothing."""
     result = {"Total": total, "Query": request.text, "Details": details}
+    if request.patches:
+        return result | {"Changed": changed}
     return result | {"Skipped": skipped_count} if skipped_count else result
 
 
@@ -183,6 +187,11 @@ def work_for(database: Database, request: QueryRequest, threads: QueryThreads | 
 def patched_so_far(work: Work) -> tuple[int, list[dict[str, Any]]] | None:
     """Return how many ids a patch has finished in its failed first batch, with their entries. A deletion has None."""
     return (work.processed, work.take_entries()) if isinstance(work, _Patching) else None
+
+
+def changed_count(work: Work) -> int:
+    """Return for how many documents a patch has written something so far. A deletion has 0."""
+    return work.changed if isinstance(work, _Patching) else 0
 
 
 def deletion(database: Database, collection: str | None = None) -> Work:
@@ -253,6 +262,10 @@ def patch_script(query: Query, parameters: Mapping[str, Any]) -> PatchScript:
     return PatchScript(query.update.text, encode(parameters), functions, names, paths)
 
 
+def _has_written(result: object) -> bool:
+    return isinstance(result, PatchResult) and (result.status == PATCHED or bool(result.writes))
+
+
 class _Patching:
     """The Work that patches a batch of documents.
 
@@ -276,6 +289,7 @@ class _Patching:
         self._ahead: PatchedPart | None = None  # the next part, if it was prepared during the last write
         self.following: list[str] = []
         self.processed = 0
+        self.changed = 0  # the processed documents for which the script has written something
         self._results: list[object] = []  # of the committed transactions of the present batch
         self._transaction_size = BY_QUERY_BATCH  # How many patches `_one_by_one` puts into a transaction.
 
@@ -326,6 +340,7 @@ class _Patching:
             with suppress(Conflict, LimitExceeded):  # another write came between, or the commit is too large
                 written = writing.result()
                 self.processed += len(part.ids)
+                self.changed += sum(result.kind == "PUT" for result in written)
                 self._results += part.results(written) if self._details else ()
                 return
         await self._one_by_one(part.ids, job)
@@ -340,13 +355,15 @@ class _Patching:
             part = ids[start : start + self._transaction_size]
             commands = [PatchCommand(id, self._script, collection=self._collection) for id in part]
             try:
-                self._results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
+                results = await self._database.patches.submit(commands, job, repeats=len(part) == 1)
             except (LimitExceeded, ConcurrencyError) as error:
                 if len(part) == 1:
                     raise
                 divisor = 2 if isinstance(error, LimitExceeded) else SHRINKING_AFTER_RACE
                 self._transaction_size = max(1, len(part) // divisor)
             else:
+                self._results += results
+                self.changed += sum(map(_has_written, results))
                 start += len(part)
                 self.processed += len(part)
                 self._transaction_size = min(2 * self._transaction_size, BY_QUERY_BATCH)

@@ -156,6 +156,7 @@ class _Run:
         self._token = server.rand.random_bytes(16)  # by which the shards know its batches
         self._processed = 0
         self._skipped_count = 0
+        self._changed_count = 0
         self._total = 0
         self._is_writing = False
 
@@ -196,7 +197,7 @@ class _Run:
                 await by_query.keep_pace(len(ids), options.operations_max, clock.monotonic_ms() - began_ms)
         if (index_wait := self._order.index_wait) is not None:
             await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), WAIT_CALL, *index_wait))
-        return by_query.result_of(self._request, self._processed, self._skipped_count, details)
+        return by_query.result_of(self._request, self._processed, self._skipped_count, self._changed_count, details)
 
     async def _process(self, ids: list[str]) -> Details:
         """Have the shards write one batch, and return its details if the client wants them."""
@@ -230,12 +231,12 @@ class _Run:
         async def process(shard: Shard, own_ids: list[str]) -> None:
             arguments = (self._token, self._order.request_json, own_ids, wants_details)
             result = await self._shards.call(shard, WORK_CALL, *arguments, writes=True)
-            is_whole = not isinstance(result, dict)
-            entries = result if is_whole else result["entries"]
-            done_ids = own_ids if is_whole else own_ids[: result["count"]]
+            entries = result["entries"]
+            done_ids = own_ids[: result["count"]]
+            self._changed_count += result["changed"]
             self._skipped_count += len(by_query.skipped_deletes(entries))
             done.update(zip(done_ids, entries, strict=True) if wants_details else dict.fromkeys(done_ids))
-            if not is_whole:
+            if len(done_ids) < len(own_ids):
                 raise ShardMoved(f"{shard.title} has been replaced during a batch")
 
         calls = (process(shard_map.numbered(number), own_ids) for number, own_ids in by_shard.items())
@@ -253,7 +254,8 @@ class _Batches:
 
     async def write(
         self, opened: OpenDatabase, token: bytes, request_json: bytes, ids: list[str], wants_details: bool
-    ) -> Details | dict[str, Any]:
+    ) -> dict[str, Any]:
+        """Write a batch, and return the `count` of its ids that are done, how many `changed`, and their `entries`."""
         request = decode_request(request_json)
         database = opened.database
         # An ordered batch may have documents of other shards, and the threads can prepare only this shard's.
@@ -263,6 +265,7 @@ class _Batches:
         opened.shard.request_count += 1
         try:
             entries = await job.step(partial(work, ids))
+            count = len(ids)
         except Unavailable as error:
             patched = by_query.patched_so_far(work) if isinstance(error, ShardMoved) else None
             if patched is None:  # Any may be written, so the ids must not go to another instance.
@@ -270,11 +273,11 @@ class _Batches:
             count, entries = patched
             if not count:
                 raise
-            return {"count": count, "entries": entries if wants_details else []}
         finally:
             opened.shard.request_count -= 1
             del self._jobs[token, opened.name]
-        return entries if wants_details else by_query.skipped_deletes(entries)
+        entries = entries if wants_details else by_query.skipped_deletes(entries)
+        return {"count": count, "changed": by_query.changed_count(work), "entries": entries}
 
     def kill(self, opened: OpenDatabase, token: bytes) -> None:
         if (job := self._jobs.get((token, opened.name))) is not None:
