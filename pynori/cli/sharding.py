@@ -271,8 +271,10 @@ def _ranges(buckets: list[list[int]]) -> str:
 
 
 def _row(shard: dict[str, Any]) -> list[columns.Cell]:
-    nodes = [name_of(tag) for tag in shard["Members"]]
-    nodes += [f"{name_of(tag)} (catching up)" for tag in (*shard["Promotables"], *shard["Rehabs"])]
+    notes = dict.fromkeys(shard["Members"], "")
+    notes |= dict.fromkeys((*shard["Promotables"], *shard["Rehabs"]), " (catching up)")
+    notes |= dict.fromkeys(shard["Unreachable"], " (unreachable)")
+    nodes = [name_of(tag) + note for tag, note in notes.items()]
     moves = [f"; moving from {name_of(source)} to {name_of(target)}" for source, target in shard["Moves"].items()]
     return [
         "original" if shard["Number"] < 0 else str(shard["Number"]),

@@ -15,6 +15,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.time.clock import wire_time
+from pynori.server.base.conditions import ONLINE, Condition, condition_of
 from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
 from pynori.server.strong.status import describe_local_members
@@ -59,6 +60,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
         **({"strong_databases": strong_members} if strong_members else {}),
+        **(_conditions(server, server.databases.names()) if has_causes else {}),
         **_problem_lists(problems),
     }
 
@@ -74,7 +76,27 @@ def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     problems = [
         problem for problem in server.problems() if to_lower(plain_name(problem.database or "")) in wanted_names
     ]
-    return {"status": _status(server, problems), **_node(server), "databases": len(names), **_problem_lists(problems)}
+    return {
+        "status": _status(server, problems),
+        **_node(server),
+        "databases": len(names),
+        **_conditions(server, names),
+        **_problem_lists(problems),
+    }
+
+
+def condition(server: Server, name: str) -> Condition:
+    """Return whether a database serves requests, and what it lacks."""
+    return condition_of(server.state, name, server.strong.absent_tags())
+
+
+def _conditions(server: Server, names: list[str]) -> dict[str, Any]:
+    """Return the member that lists those of the databases that are not simply online. It is absent if all are."""
+    notable = {}
+    for name in names:
+        if (stated := condition(server, name)) != ONLINE:
+            notable[name] = {"state": stated.state, "text": server.state.naming.names.apply(stated.text or "")}
+    return {"conditions": notable} if notable else {}
 
 
 def _shards(server: Server) -> dict[str, Any]:

@@ -19,6 +19,14 @@ def problem_keys(database):
     return [problem["key"] for problem in health_of(database)["details"] if problem["database"] == database.name]
 
 
+def stated(database):
+    """Return the state and the text of a database's condition, if `/health` and the list of databases agree on them."""
+    listed = database.server.ask("GET", "/databases", name=database.name)
+    condition = health_of(database).get("conditions", {}).get(database.name, {"state": "online", "text": None})
+    agrees = (listed["State"], listed["Condition"]) == (condition["state"], condition["text"])
+    return (listed["State"], listed["Condition"]) if agrees else None
+
+
 def metric_lines(database):
     lines = database.server.send("GET", "/metrics").body.decode().splitlines()
     return [line.replace(f'{{database="{database.name}"}}', "") for line in lines if f'"{database.name}"' in line]
@@ -62,11 +70,14 @@ def test_the_lag_of_an_absent_member_and_a_lost_majority_are_reported(own_cluste
     wait_until(lambda: status_of(database)["Members"][2]["Lag"])
     assert status_of(database)["Members"][2]["State"] == "Unavailable"
     assert "strong-majority" not in problem_keys(database)
+    wait_until(lambda: stated(database) == ("degraded", "node C is unreachable"))
     second.kill()
     wait_until(lambda: "strong-majority" in problem_keys(database))
     assert "pynori_strong_majority 0.0" in metric_lines(database)
     assert "it has no majority" in run("database", "consistency", database.name, "--url", database.url).stdout
-    assert "reaches no majority" in run("database", "list", "--url", database.url).stdout
+    state, text = stated(database)
+    assert state == "unavailable" and "refuses requests because it has no majority without node B, C" in text
+    assert state in run("database", "list", "--url", database.url).stdout
     assert status_of(database)["Members"][0]["Lag"] is None
     second.start()
     third.start()

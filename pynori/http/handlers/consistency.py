@@ -28,8 +28,12 @@ async def put(request: Request) -> Response:
     mode = strong.normalize_setting({strong.SETTING: request.required("mode")})[strong.SETTING]
     request.note(mode=mode)
     named_record(request, name)
+    was_wanted = False
 
     def change(record: Record) -> None:
+        nonlocal was_wanted
+        was_wanted = strong.is_wanted(record) == (mode == strong.STRONG)
         record["Settings"] = strong.with_setting(record["Settings"], mode)
 
-    return json_response({"RaftCommandIndex": await state.records.update(name, change)})
+    raft_index = await state.records.update(name, change)
+    return json_response({"RaftCommandIndex": raft_index, "WasWanted": was_wanted})

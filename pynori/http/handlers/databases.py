@@ -34,7 +34,9 @@ from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
+from pynori.server import health
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
+from pynori.server.base.conditions import ONLINE, Condition
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,
     checked_settings,
@@ -355,7 +357,7 @@ async def _with_sharded(request: Request, names: list[str]) -> Response:
 async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
     """Return the entry of a sharded database. It has no counts unless all shards give theirs."""
     shard_map = request.server.state.sharded.find(name)
-    info = database_info(request, shard_map.record_name)
+    info = _entry_of(request, shard_map.record_name)
     last_backup = request.server.backups.last_success(shard_map.name)
     for field_of_one_shard in ("DocumentsCount", "TotalSize", "LoadError"):
         info.pop(field_of_one_shard, None)
@@ -368,17 +370,29 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
         "NodesTopology": nodes_topology(request, shard_map.shown_topology),
         "BackupInfo": {"LastBackup": wire_time(last_backup)} if last_backup else None,
     }
-    if shard_map.is_strong:
-        state = request.server.state
-        groups = filter(None, (state.records.voters(shard.name) for shard in shard_map.shards))
-        info["ReachesMajority"] = all(voters.has_majority_without(state.away()) for voters in groups)
     if shard_map.is_disabled:
-        return {**info, "State": "disabled", "LoadError": None}
-    return info | await summary(request.server.sharding.shards(name), shard_map)
+        return {**info, "State": "disabled", "LoadError": None, "Condition": None}
+    condition = health.condition(request.server, name)
+    if condition.serves_all:
+        info |= await summary(request.server.sharding.shards(name), shard_map)
+    else:
+        info["State"] = condition.state
+    return _with_condition(info, condition)
+
+
+def _with_condition(info: dict[str, Any], condition: Condition) -> dict[str, Any]:
+    """Add the condition to an entry. It also gives the `State`, unless an instance has failed, which says more."""
+    is_stated = condition != ONLINE and not info.get("LoadError")
+    return info | {"State": condition.state if is_stated else info["State"], "Condition": condition.text}
 
 
 def database_info(request: Request, name: str) -> dict[str, Any]:
     """The entry of a database in lists, whether it is open or not, on this node or on others."""
+    return _with_condition(_entry_of(request, name), health.condition(request.server, name))
+
+
+def _entry_of(request: Request, name: str) -> dict[str, Any]:
+    """Return the entry of one group, with the state of its instance on this node."""
     state = request.server.state
     stored = state.records.get(name)
     if stored is None:
@@ -394,8 +408,6 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),
     }
-    if (voters := state.records.voters(name)) is not None:
-        info["ReachesMajority"] = voters.has_majority_without(state.away())
     last_backup = request.server.backups.last_success(name)
     info["BackupInfo"] = {"LastBackup": wire_time(last_backup)} if last_backup else None
     databases = request.server.databases
@@ -427,7 +439,7 @@ def nodes_topology(request: Request, known: Topology) -> dict[str, Any]:
         return [{"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": known.mentor(tag)} for tag in tags]
 
     def status(tag: str) -> dict[str, Any]:
-        detail = known.statuses.get(tag, "NotResponding" if tag in away else "Ok")
+        detail = "NotResponding" if tag in away else known.statuses.get(tag, "Ok")
         # Only Pynori's command line asks for `shards`, and that of version 0.3.0 reads the detail in `LastStatus`.
         shown = detail if request.flag("shards") else database_topology.status_for_clients(detail)
         more = {} if shown == detail else {"Detail": detail}
@@ -563,8 +575,15 @@ async def promote(request: Request) -> Response:
     state = request.server.state
     raft_index = state.raft_index
     if node not in Topology.of_record(stored).members:
+        _refuse_unreachable_members(request, [node])
         raft_index = await state.records.change_topology(name, lambda known: database_topology.promote(known, node))
     return changed_topology(request, name, raft_index, [])
+
+
+def _refuse_unreachable_members(request: Request, tags: list[str]) -> None:
+    """Raise Conflict if one of the nodes that are to become members does not respond. Clients would be sent to it."""
+    if unreachable := [tag for tag in tags if tag in request.server.state.away()]:
+        raise Conflict(f"node {', '.join(unreachable)} does not respond, so it cannot become a member. Start it first.")
 
 
 async def modify_topology(request: Request) -> Response:
@@ -574,8 +593,9 @@ async def modify_topology(request: Request) -> Response:
     before = Topology.of_record(named_record(request, name))
     state = request.server.state
     nodes = topology.nodes(state.topology)
-    wanted = database_topology.given(before, requested, nodes).instances
-    if dropped := [tag for tag in before.instances if tag not in wanted]:
+    wanted = database_topology.given(before, requested, nodes)
+    _refuse_unreachable_members(request, [tag for tag in wanted.members if tag not in before.members])
+    if dropped := [tag for tag in before.instances if tag not in wanted.instances]:
         await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
     try:
         raft_index = await state.records.change_topology(

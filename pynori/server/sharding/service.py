@@ -30,6 +30,7 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock, wire_time
+from pynori.server.base.conditions import missing_shards
 from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
 from pynori.server.databases import last_fence
@@ -146,18 +147,10 @@ class ShardingService(Service):
                     opened.follow_other_groups()
 
     def problems(self) -> list[Problem]:
-        outages = [problem for shard_map in self._state.sharded.all() for problem in self._outages(shard_map)]
+        outages = [
+            problem for shard_map in self._state.sharded.all() for problem in missing_shards(self._state, shard_map)
+        ]
         return outages + self._balancer.problems + self.conversions.problems
-
-    def _outages(self, shard_map: ShardMap) -> Iterator[Problem]:
-        if shard_map.lost:
-            text = f"the shard with the buckets {sharding.describe(shard_map.lost)} was lost with its last node"
-            advice = f"Restore a backup, or run: {shard_map.replacement_command}"
-            yield Problem("shard-lost", text, advice, database=shard_map.name)
-        for shard in shard_map.shards:
-            if not any(map(self.network.is_reachable, shard.members)):
-                text = f"shard {shard.number} is unavailable, because node {', '.join(shard.members)} does not respond"
-                yield Problem(f"shard-down/{shard.number}", text, "Start that node.", database=shard_map.name)
 
     def families(self) -> Iterator[Metric]:
         return metrics.families(self._state.sharded.all(), self._databases.open_databases())

@@ -63,6 +63,7 @@ async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
         "Promotables": group.topology.promotables,
         "Rehabs": group.topology.rehabs,
         "Moves": group.topology.moves,
+        "Unreachable": [tag for tag in group.topology.instances if not shards.network.is_reachable(tag)],
     }
     described["CopyPause"] = await copy_pause(shards, group, list(group.topology.moves.values()))
     try:

@@ -18,6 +18,7 @@ from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
+from pynori.server.base.conditions import lost_majority
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -238,13 +239,8 @@ class ConsistencyStatus(Service):
 
 
 def _problem_of(voters: strong.Voters, away: list[str], is_overdue: bool) -> Problem | None:
-    if not voters.has_majority_without(()):
-        text = "it is strong, and refuses requests because too many of its voters have left the cluster"
-        return Problem("strong-majority", text, "Run: pynori database recover")
-    if not voters.has_majority_without(away):
-        absent = ", ".join(tag for tag in voters.tags if tag in away)
-        text = f"it is strong, and refuses requests because it has no majority without node {absent}"
-        return Problem("strong-majority", text, "Start or reconnect those nodes. If they run, see their /health.")
+    if problem := lost_majority(voters, away):
+        return problem
     if absent := ", ".join(tag for tag in voters.joining if is_overdue or tag in away):
         needed = f"{voters.quorum} of the nodes {', '.join(voters.tags)}"
         text = f"node {absent} has not become a voter. Until it has, the database needs {needed}"
