@@ -216,7 +216,7 @@ def subscription_worker(caller):
     name = own_name()
     query = "from Categories as c where c.Name != 'Teas' select { Letters: c.Name.length }"
     caller.call("PUT", "subscriptions", {"Name": name, "Query": "from Categories"})
-    caller.call("POST", "subscriptions/update", {"Name": name, "Query": query})
+    caller.call("POST", "subscriptions/update", {"Name": name, "Query": query, "ChangeVector": "DoNotChange"})
     with pynori.open(f"{caller.url}/{caller.database}", timeout=WAIT_S) as db:
         delivered = [dict(value) for batch in db.subscribe(name, batch_size=3, timeout=0) for value in batch]
     caller.get("subscriptions/connection-details", name=name)

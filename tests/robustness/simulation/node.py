@@ -69,6 +69,7 @@ class Node:
         self._note = lambda text: note(name, text)
         self._observe = observe
         self._settings = Settings(
+            allowed_users=("*",),  # Simulated sockets have no owner.
             data_dir=directory / name / "data",
             server_url=f"http://{name}:8080",
             trust_power_cuts=not has_snapshots,
