@@ -203,6 +203,19 @@ def resume_voting(url: str, dry_run: bool) -> None:
         say(f"warning: {outcome['Warning']}")
 
 
+@command.command("resume-tasks")
+@URL
+def resume_tasks(url: str) -> None:
+    """Let the node at --url run its tasks, although it was started on a copy of a data directory.
+
+    Its ETL tasks, CDC sinks, scheduled backups and external replications then use the original's targets and sources.
+    Use this only if the original is gone for good. If a whole cluster was copied, run it against each node.
+    """
+    with server_at(url) as client:
+        outcome = client.call("POST", "/admin/cluster/resume-tasks")
+    say("the node runs its tasks again" if outcome["WerePaused"] else "the node's tasks were not paused")
+
+
 for subcommand in (*maintenance.OF_CLUSTER, reform.command, reform.detach):
     command.add_command(subcommand)
 

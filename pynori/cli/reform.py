@@ -79,6 +79,7 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     It gets new ids, forgets the other nodes, and has all its backup, replication, ETL and CDC tasks disabled. The
     cluster of the original is not contacted, and does not change.
     """
+    from pynori.cluster.recovery.copy_hold import remove_hold
     from pynori.cluster.recovery.folder_marks import mark_as_detached
     from pynori.cluster.state.detaching import plan_detachment
     from pynori.runtime.system.rand import SystemRand
@@ -94,6 +95,7 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
             show(f"tasks that are disabled: {', '.join(disabled)}")
         if writes:
             store.write(plan.round, clears_log=True)
+            remove_hold(directory / "System")
     say("the copy is a cluster of its own now. Start it at another address." if writes else UNCHANGED)
 
 

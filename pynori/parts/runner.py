@@ -91,6 +91,10 @@ class Host:
         """Return whether this node can reach a majority of its cluster, as far as it has noticed."""
         return True
 
+    def why_held(self) -> str:
+        """Return why the tasks that users have defined must not work on this node, or "" if they may."""
+        return ""
+
     async def confirm_majority(self) -> None:
         """Return when this node knows all that its cluster had agreed on before the call. Raises: PynoriError."""
 
@@ -199,6 +203,8 @@ class TaskRunner(Part):
 
     def _why_paused(self, task: Task) -> str:
         """Return why a task must not work now, or "" if it may."""
+        if task.id and (reason := self.host.why_held()):
+            return reason
         if task.needs_majority and not self.host.has_majority():
             return NO_MAJORITY
         doubt = self.host.clock_watch.doubt() if task.needs_clock else ""

@@ -17,10 +17,13 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.cluster.commands import cdc_slots
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
-from pynori.cluster.model import topology
+from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.model.task_definitions import all_tasks
 from pynori.cluster.recovery.conversion_marks import ConversionMarks
+from pynori.cluster.recovery.copy_hold import CopyHold
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
@@ -67,6 +70,7 @@ class StateRecovery:
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
         self.only_voter = OnlyVoterCheck(node, folder)
+        self.copy_hold = CopyHold(folder)
         self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
         self.incarnations = Incarnations(node, self.peers, rand)
@@ -91,6 +95,7 @@ class StateRecovery:
         self.origin = evidence.mark.origin
         self.conversions.renew()
         self.only_voter.load()
+        await self.copy_hold.start(self.origin is Origin.COPIED and self._has_tasks(), driver.membership.members())
 
         if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -103,6 +108,15 @@ class StateRecovery:
         else:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
+
+    def _has_tasks(self) -> bool:
+        """Return whether the state has anything that would reach beyond the cluster by itself."""
+        tables = self._node.tables
+        if any(not task.is_disabled for record in tables["records"].values() for task in all_tasks(record)):
+            return True
+        schedules = tables["cluster"].get(keyvalue.SCHEDULES) or {}
+        has_schedules = any(not schedule["task"].get("Disabled") for schedule in schedules.values())
+        return has_schedules or bool(tables["cluster"].get(cdc_slots.KEY))
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""
@@ -175,6 +189,8 @@ class StateRecovery:
         if topology.is_removed(self._node.topology, peer.id):
             return
         self.incarnations.note_callers(hello)
+        if self.copy_hold.is_ended_by(hello):
+            self._tasks.start("end of the hold on tasks", self.copy_hold.release())
         guard = self._node.driver.guard
         term, last_term, last_index = peer.log
         guard.hear(peer.id, term, (last_term, last_index))

@@ -273,6 +273,7 @@ class ClusterState(Replica):
             "log": self.driver.position,
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
+            "held": self.recovery.copy_hold.is_active,
             **self.recovery.only_voter.hello_fields(),
             **self.recovery.incarnations.hello_fields(),
         }

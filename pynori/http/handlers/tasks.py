@@ -218,6 +218,14 @@ async def set_state(request: Request) -> Response:
     return changed(request, index, task_id)
 
 
+async def resume_on_copy(request: Request) -> Response:
+    """Let this node run its tasks, although it was started on a copy of a data directory."""
+    hold = request.server.state.recovery.copy_hold
+    were_paused = hold.is_active
+    await hold.release()
+    return json_response({"WerePaused": were_paused})
+
+
 def changed(request: Request, index: int, task_id: int) -> Response:
     """The answer to a change of a task; `ResponsibleNode` is null when the task is gone."""
     request.note(task=task_id)

@@ -135,6 +135,8 @@ class Schedules:
         return due
 
     def _is_due_here(self, schedule: Value) -> bool:
+        if self._state.recovery.copy_hold.is_active:
+            return False
         if schedule["task"].get("Disabled") or self._responsible(schedule) != self._state.driver.node_id:
             return False
         return self._due_at(schedule) <= self._around.clock.now()

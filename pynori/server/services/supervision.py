@@ -93,7 +93,8 @@ class Supervision(Service):
                     log.warn("supervisor", f"a round of supervision failed: {error}")
 
     def problems(self) -> list[Problem]:
-        return self._state.recovery.problems() + self._suspension_problems()
+        recovery = self._state.recovery
+        return recovery.problems() + recovery.copy_hold.problems() + self._suspension_problems()
 
     def _suspension_problems(self) -> list[Problem]:
         """Report a suspended supervisor. If it is forgotten, the cluster is left without failover."""

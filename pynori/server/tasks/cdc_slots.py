@@ -75,7 +75,7 @@ class CdcSlots(Service):
         while True:
             self._wake.clear()
             abandoned = self._abandoned()
-            if self._state.driver.is_leader:
+            if self._state.driver.is_leader and not self._state.recovery.copy_hold.is_active:
                 for key in abandoned:
                     await self._drop(key, is_retry=backoff.last_ms > 0)
             self._problems = {key: problem for key, problem in self._problems.items() if key in self._abandoned()}

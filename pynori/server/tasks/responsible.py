@@ -83,6 +83,9 @@ class ClusterHost(Host):
         """Return whether this node reaches a majority. A single node always does, even while its disk is full."""
         return self._state.driver.is_alone or not self._state.driver.is_cut_off
 
+    def why_held(self) -> str:
+        return self._state.recovery.copy_hold.reason
+
     async def confirm_majority(self) -> None:
         if not self._state.driver.is_alone:
             await self._state.driver.read_barrier()

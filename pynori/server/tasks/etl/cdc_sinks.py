@@ -314,7 +314,7 @@ class CdcSink(Pipeline):
         is_streaming = self._is_running and self._activity.phase == "streaming"
         is_measuring = self._measuring is not None and not self._measuring.done()
         is_outdated = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2
-        is_due = is_outdated and not is_streaming and not is_measuring
+        is_due = is_outdated and not is_streaming and not is_measuring and not self._host.why_held()
         if is_due and self._slot_key in registered_slots(self.site.state) and self._host.is_responsible(self):
             self._measured_ms = now_ms
             # A running task undoes its harmful alterations itself. But those of a task that is disabled or stopped can
