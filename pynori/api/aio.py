@@ -18,7 +18,7 @@ from pynori.api.database import Database
 from pynori.api.document import Document
 from pynori.api.precedence import Precedence
 from pynori.api.querying.conditions import Condition
-from pynori.api.subscriptions import AsyncSubscription, Strategy
+from pynori.api.subscriptions import AsyncSubscription, OnChange, Strategy
 from pynori.api.transactions import attempts
 from pynori.api.write_order import has_precedence
 from pynori.errors import InvalidArgument, Overloaded
@@ -129,6 +129,7 @@ class AsyncDatabase:
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -143,6 +144,7 @@ class AsyncDatabase:
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -157,6 +159,7 @@ class AsyncDatabase:
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -167,7 +170,7 @@ class AsyncDatabase:
             self.sync.subscribe, name, source, condition, deletions=deletions, start=start, consumers=consumers
         )
         return AsyncSubscription(
-            self._calls, partial(define, batch_size=batch_size, strategy=strategy, timeout=timeout)
+            self._calls, partial(define, on_change=on_change, batch_size=batch_size, strategy=strategy, timeout=timeout)
         )
 
     @like(Database.batch)

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from pynori.api.page import Page
     from pynori.api.querying.conditions import Condition
     from pynori.api.session import Session
-    from pynori.api.subscriptions import Strategy, Subscription, SubscriptionState
+    from pynori.api.subscriptions import OnChange, Strategy, Subscription, SubscriptionState
     from pynori.documents.statistics import DatabaseStatistics
 
 T = TypeVar("T")
@@ -228,6 +228,7 @@ class Database(Closing):
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -242,6 +243,7 @@ class Database(Closing):
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -255,6 +257,7 @@ class Database(Closing):
         *,
         deletions: bool = False,
         start: str = "beginning",
+        on_change: OnChange | None = None,
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
@@ -263,7 +266,7 @@ class Database(Closing):
         """Return a worker of a durable subscription: `for batch in db.subscribe("invoices", Order, "total > 100")`.
 
         Every matching document is delivered at least once, and again after each change. The subscription is created if
-        necessary; if its query differs, the query is replaced and the position is kept.
+        necessary. Its position belongs to its source, condition and `deletions`, so changing those needs `on_change`.
 
         Args:
             name: The name under which the database stores the position.
@@ -272,16 +275,19 @@ class Database(Closing):
                 case-sensitively. Or a field expression, which this worker applies to the whole collection.
             deletions: Also deliver the deletions in the collection.
             start: Where a new subscription begins: `"beginning"`, `"now"` or a change vector.
+            on_change: What to do if the stored definition differs: `"keep"` goes on from the position, and
+                `"restart"` begins again at `start`. `None` refuses the change.
             batch_size: The maximum number of documents in a batch.
             strategy: What to do if there are other workers: `"concurrent"` shares the batches with them, `"wait"` waits
                 until they have gone, `"exclusive"` fails, and `"take_over"` stops them.
             timeout: Stop after this many seconds without a batch. `0` stops when no documents are left, and `None`
                 waits forever, also for servers that are down.
             consumers: The names of the tokens and certificates that alone may consume it. `None` keeps the present
-                ones, and an empty list admits every reader.
+                ones, and an empty list admits everybody with write permission.
 
         Raises:
-            Forbidden: The subscription names other consumers. A worker gets this in the loop.
+            Conflict: The stored definition differs, and `on_change` is `None`.
+            Forbidden: In the loop: the subscription names other consumers, or names none and the caller may not write.
             InvalidQuery: The condition is malformed, or not allowed in a subscription.
             SubscriptionInUse: In the loop: another worker has the subscription.
             SubscriptionClosed: In the loop: the subscription is disabled, or its workers were dropped.
@@ -298,15 +304,17 @@ class Database(Closing):
 
         consumer_names = list_consumers(consumers)
         if source is None:
-            if not isinstance(condition, str) or condition or deletions or start != "beginning":
-                raise InvalidArgument("condition, deletions and start need a source, such as a collection name")
+            if not isinstance(condition, str) or condition or deletions or start != "beginning" or on_change:
+                raise InvalidArgument("condition, deletions, start and on_change need a source, such as a collection")
             check_unfiltered(self.connected, name)
             set_consumers(self.connected, name, consumer_names)
             return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
         collection = source if isinstance(source, Collection) else self.collection(source)
         text, accepts = divided_condition(collection.documents, condition)
-        subscription = Subscription(self.connected, name, collection.model, batch_size, strategy, timeout, accepts)
-        define(self.connected, name, text, deletions, start, consumer_names)
+        subscription = Subscription(
+            self.connected, name, collection.model, batch_size, strategy, timeout, accepts, text
+        )
+        define(self.connected, name, text, deletions, start, on_change, consumer_names)
         set_consumers(self.connected, name, consumer_names)
         return subscription
 

@@ -5,15 +5,17 @@ A *subscription* is a query that the database stores together with a position. A
 advances the position.
 
 A condition in RQL is evaluated by the database. A field expression cannot be, so the database then delivers the whole
-collection, and each worker tests the documents itself. An alias in the stored query marks such a subscription, so that
-a worker without the expression can be refused.
+collection, and each worker tests the documents itself. An alias in the stored query marks such a subscription and ends
+with a digest of the expression, so that a worker with another expression, or with none, can be refused.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import math
+import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from datetime import datetime
 from functools import cached_property
@@ -36,7 +38,6 @@ from pynori.errors import (
     InvalidArgument,
     InvalidQuery,
     JavaScriptError,
-    OperationFailed,
     PynoriError,
     SubscriptionInUse,
 )
@@ -46,7 +47,9 @@ from pynori.security.consumers import consumer_keys
 
 T = TypeVar("T")
 _TESTED_BY_WORKERS = " as tested_by_workers"  # this alias marks the query of a subscription with an expression
+_EXPRESSION_QUERY = re.compile(rf"(.*{_TESTED_BY_WORKERS})(_[0-9a-f]{{16}})?", re.DOTALL)
 Strategy = Literal["concurrent", "wait", "exclusive", "take_over"]
+OnChange = Literal["keep", "restart"]
 STRATEGIES = {"concurrent": "Concurrent", "wait": "WaitForFree", "exclusive": "OpenIfFree", "take_over": "TakeOver"}
 STARTS = {"beginning": "BeginningOfTime", "now": "LastDocument"}
 
@@ -67,7 +70,7 @@ class SubscriptionState(msgspec.Struct, frozen=True):
         workers: The connected workers, each with its `WorkerId`, `ClientUri` and `DocumentsInFlight`.
         held_tombstones: The tombstones that are kept for it.
         last_failure: The last error of its query, with the id of the document.
-        consumers: The tokens and certificates that may consume it. If there are none, every reader may.
+        consumers: The tokens and certificates that may consume it. If there are none, every writer may.
     """
 
     name: str = msgspec.field(name="SubscriptionName")
@@ -189,9 +192,9 @@ class Subscription(Closing, Generic[T]):
 
     def __init__(
         self, database: Connected, name: str, model: Model[T], batch_size: int, strategy: Strategy,
-        timeout: float | None, accepts: Callable[[msgspec.Raw], bool] | None = None,
+        timeout: float | None, accepts: Callable[[msgspec.Raw], bool] | None = None, query: str = "",
     ) -> None:  # fmt: skip
-        """`accepts`, if given, is the worker's own test of each delivered document."""
+        """`accepts`, if given, is the worker's own test of each delivered document. `query` stands for that test."""
         if strategy not in STRATEGIES:
             raise InvalidArgument(f"strategy must be one of {', '.join(STRATEGIES)}, got {strategy!r:.40}")
         if not isinstance(batch_size, int) or not 0 < batch_size <= limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX:
@@ -207,7 +210,7 @@ class Subscription(Closing, Generic[T]):
         self._quiet_ms = math.inf if timeout is None else timeout * 1_000
         self._options = {
             "SubscriptionName": name, "Strategy": STRATEGIES[strategy], "MaxDocsPerBatch": batch_size,
-            "CloseWhenNoDocsLeft": timeout == 0,
+            "CloseWhenNoDocsLeft": timeout == 0, "Query": query if accepts else None,
         }  # fmt: skip
         self._accepts = accepts
         self._links: set[Link] = set()
@@ -314,9 +317,9 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
     if expression._rql_parts():
         raise InvalidQuery("search() is not allowed in a subscription")
     matching = Matching(documents, expression, documents.database.options)
-    return over(documents.name, "").strip() + _TESTED_BY_WORKERS, lambda text: bool(
-        matching.matches_among([Row(documents, text)])
-    )
+    digest = hashlib.blake2b(repr(expression).encode(errors="backslashreplace"), digest_size=8).hexdigest()
+    query = f"{over(documents.name, '').strip()}{_TESTED_BY_WORKERS}_{digest}"
+    return query, lambda text: bool(matching.matches_among([Row(documents, text)]))
 
 
 def check_unfiltered(database: Connected, name: str) -> None:
@@ -328,7 +331,7 @@ def check_unfiltered(database: Connected, name: str) -> None:
         known = states(database, name)
     except PynoriError:
         return
-    if known and known[0].query.endswith(_TESTED_BY_WORKERS):
+    if known and _EXPRESSION_QUERY.fullmatch(known[0].query):
         raise InvalidArgument(
             f"the subscription '{name}' has a field expression, which each worker tests. Pass its source and condition."
         )
@@ -341,8 +344,6 @@ def set_consumers(database: Connected, name: str, consumers: list[str] | None) -
     if [consumer_keys(state.consumers) for state in states(database, name)] == [consumer_keys(consumers)]:
         return
     database.backend.operations.change_subscription("update", {"Name": name, "Consumers": consumers})
-    if consumers and not any(state.consumers for state in states(database, name)):
-        raise OperationFailed(f"the server ignores the consumers of the subscription '{name}'. Upgrade it to 0.4.0.")
 
 
 def list_consumers(consumers: Sequence[str] | None) -> list[str] | None:
@@ -352,33 +353,43 @@ def list_consumers(consumers: Sequence[str] | None) -> list[str] | None:
 
 
 def define(
-    database: Connected, name: str, query: str, deletions: bool, start: str, consumers: list[str] | None = None
+    database: Connected,
+    name: str,
+    query: str,
+    deletions: bool,
+    start: str,
+    on_change: OnChange | None,
+    consumers: list[str] | None,
 ) -> None:
-    """Create the subscription, or change it and keep its position. Many workers may do so at once."""
+    """Create the subscription, or change it as `on_change` allows. Many workers may do so at once."""
+    from pynori.rql.sameness import is_same_query
+
+    positions = {None: None, "keep": "DoNotChange", "restart": STARTS.get(start, start)}
+    if on_change not in positions:
+        raise InvalidArgument(f'on_change must be "keep", "restart" or None, got {on_change!r:.40}')
     operations = database.backend.operations
     definition = {"Name": name, "Query": query, "IncludeDeletions": deletions}
-    if not (known := states(database, name)):
+    known = states(database, name)
+    if not known:
         with contextlib.suppress(AlreadyExists):
-            initial = {"ChangeVector": STARTS.get(start, start), "Consumers": consumers}
-            return operations.change_subscription("create", definition | initial)
-    had_rql_filter = known and query.endswith(_TESTED_BY_WORKERS) and not query.startswith(known[0].query)
-    if had_rql_filter and known[0].workers:
+            initial = {"ChangeVector": positions["restart"], "Consumers": consumers}
+            operations.change_subscription("create", definition | initial)
+            return
+    elif known[0].has_deletions == deletions and is_same_query(known[0].query, query):
+        return
+    elif expression := _EXPRESSION_QUERY.fullmatch(query):
+        _refuse_workers_without_test(known[0])
+        # A stored alias without a digest does not say which expression it stands for. The first worker records its own.
+        if on_change is None and (known[0].query, known[0].has_deletions) == (expression[1], deletions):
+            on_change = "keep"
+    position = {"ChangeVector": positions[on_change], "OnlyIfRedefined": True}
+    operations.change_subscription("update", definition | position)
+
+
+def _refuse_workers_without_test(state: SubscriptionState) -> None:
+    """Raise SubscriptionInUse if running workers rely on the database for the condition."""
+    if state.workers and not _EXPRESSION_QUERY.fullmatch(state.query):
         raise SubscriptionInUse(
-            f"the running workers of the subscription '{name}' would get documents that its query leaves out. Stop "
-            "them before changing it to a field expression."
+            f"the running workers of the subscription '{state.name}' would get documents that its query leaves out. "
+            "Stop them before changing it to a field expression."
         )
-    if not known or known[0].has_deletions != deletions or not _is_same_query(known[0].query, query):
-        operations.change_subscription("update", definition)
-    return None
-
-
-def _is_same_query(stored: str, wanted: str) -> bool:
-    """Return whether two queries differ at most in how they are written, as `from Mails` and `from 'Mails'` do."""
-    if stored == wanted:
-        return True
-    from pynori.rql import format_query, parse
-
-    try:
-        return format_query(parse(stored)) == format_query(parse(wanted))
-    except InvalidQuery:
-        return False  # The server decides whether the new query is valid.

@@ -7,12 +7,15 @@ from typing import Any
 import click
 import msgspec
 
-from pynori.api.subscriptions import STARTS, SubscriptionState, set_consumers
+from pynori.api.subscriptions import STARTS, SubscriptionState
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.subscriptions.criteria import criteria_of
+from pynori.subscriptions.definitions import UNCHANGED
 
 DATABASE = click.argument("database")
 NAME = click.argument("name")
@@ -71,10 +74,18 @@ def _row(state: SubscriptionState) -> tuple[str, ...]:
 @click.option("--start", default="beginning", show_default=True, help=f"Where it begins: {START_HELP}")
 @click.option("--deletions", is_flag=True, help="Also deliver deletions.")
 @click.option("--node", help="The node that serves it while that node is available.")
+@ALLOW_EMPTY
 @CONSUMERS
 @with_tls
 def create(
-    database: str, name: str, query: str, start: str, deletions: bool, node: str | None, consumers: tuple[str, ...]
+    database: str,
+    name: str,
+    query: str,
+    start: str,
+    deletions: bool,
+    node: str | None,
+    allow_empty: bool,
+    consumers: tuple[str, ...],
 ) -> None:
     """Create the subscription NAME for the documents that QUERY selects."""
     start = STARTS.get(start, start)
@@ -82,6 +93,7 @@ def create(
         database,
         "create",
         name,
+        allow_empty=allow_empty,
         Query=query,
         ChangeVector=start,
         IncludeDeletions=deletions,
@@ -94,27 +106,42 @@ def create(
 @command.command()
 @DATABASE
 @NAME
-@click.option("--query", help="A new query. The position is kept.")
+@click.option("--query", help="A new query. It needs --start or --keep-position.")
 @click.option("--start", help=f"A new position: {START_HELP}")
+@click.option("--keep-position", is_flag=True, help="Apply the new query only to the changes after the position.")
 @click.option("--node", help="The node that serves it while that node is available.")
+@ALLOW_EMPTY
 @CONSUMERS
-@click.option("--any-consumer", is_flag=True, help="Let every reader consume it again.")
+@click.option("--any-consumer", is_flag=True, help="Let everybody with write permission consume it.")
 @with_tls
 def update(
     database: str,
     name: str,
     query: str | None,
     start: str | None,
+    keep_position: bool,
     node: str | None,
+    allow_empty: bool,
     consumers: tuple[str, ...],
     any_consumer: bool,
 ) -> None:
     """Change a subscription. Its workers reconnect."""
     if consumers and any_consumer:
         raise click.UsageError("give either --consumer or --any-consumer")
-    start = STARTS.get(start or "", start)
+    if start and keep_position:
+        raise click.UsageError("give either --start or --keep-position")
+    start = UNCHANGED if keep_position else STARTS.get(start or "", start)
     named = list(consumers) if consumers or any_consumer else None
-    _change(database, "update", name, Query=query, ChangeVector=start, MentorNode=node, Consumers=named)
+    _change(
+        database,
+        "update",
+        name,
+        allow_empty=allow_empty,
+        Query=query,
+        ChangeVector=start,
+        MentorNode=node,
+        Consumers=named,
+    )
 
 
 @command.command()
@@ -154,12 +181,15 @@ def delete(database: str, name: str, dry_run: bool) -> None:
     _change(database, "delete", name, dry_run=dry_run)
 
 
-def _change(database: str, action: str, name: str, *, dry_run: bool = False, **options: Any) -> None:
+def _change(
+    database: str, action: str, name: str, *, dry_run: bool = False, allow_empty: bool = False, **options: Any
+) -> None:
     with database_at(database) as db:
         if action != "create" and not (name and db.backend.operations.subscriptions(name)):
             end(exit_codes.NOT_FOUND, f"there is no subscription '{name}'")
+        if options.get("Query") and not allow_empty and (collection := criteria_of(options["Query"]).collection):
+            require_collections([collection], db.collections())
         if dry_run:
             show_dry_run(f"{action} the subscription '{name}'")
             return
         db.backend.operations.change_subscription(action, {"Name": name, **options})
-        set_consumers(db.connected, name, options.get("Consumers"))  # It notices a server that has ignored them.

@@ -68,6 +68,7 @@ class Options(msgspec.Struct, rename="pascal"):
     max_docs_per_batch: int | None = None
     close_when_no_docs_left: bool | None = None
     worker_id: str | None = None
+    query: str | None = None  # of a worker that tests the documents itself, and so serves no other query
 
 
 class Message(msgspec.Struct, rename="pascal"):
@@ -291,8 +292,13 @@ class WorkerConnection(asyncio.Protocol):
         )
 
         def authorize() -> None:
-            if (entry := subscriptions.entry_of(options.subscription_name)) is not None:
-                self._check_consumer(entry)
+            if (entry := subscriptions.entry_of(options.subscription_name)) is None:
+                return
+            self._check_consumer(entry)
+            if options.query not in (None, entry["Query"]):
+                raise SubscriptionClosed(
+                    f"the subscription '{entry['SubscriptionName']}' has another condition than this worker"
+                )
 
         authorize()  # before the worker can take the subscription over from others
         feed = subscriptions.join(options.subscription_name)

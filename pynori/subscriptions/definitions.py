@@ -20,6 +20,7 @@ from pynori.documents.wire import counts_of
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
 from pynori.letters import is_printable
 from pynori.parts.fields import NUMBER, SWITCH, TEXT, TEXTS, typed
+from pynori.rql.sameness import is_same_query
 from pynori.security.consumers import consumer_keys
 from pynori.security.tokens import contains_secret
 
@@ -116,7 +117,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     options = typed(
         given, Name=TEXT, Id=NUMBER, CreateNew=SWITCH, Query=TEXT, ChangeVector=TEXT, MentorNode=TEXT,
         PinToMentorNode=SWITCH, Disabled=SWITCH, IncludeDeletions=SWITCH, ArchivedDataProcessingBehavior=TEXT,
-        Consumers=TEXTS,
+        Consumers=TEXTS, OnlyIfRedefined=SWITCH,
     )  # fmt: skip
     options = {field: value for field, value in options.items() if value is not None}
     name = options.get("Name", "")
@@ -146,13 +147,21 @@ def _check_consumers(consumers: Sequence[str]) -> None:
 
 
 def consumers_of(entry: Entry) -> list[str]:
-    """Return the names of the tokens and certificates that may consume a subscription; none: every reader may."""
+    """Return the names of the tokens and certificates that may consume a subscription; none: every writer may."""
     return list(entry.get(CONSUMERS, ()))
 
 
 def changes_consumers(options: Mapping[str, Any], entry: Entry) -> bool:
     """Return whether checked options name other consumers than a subscription has."""
     return CONSUMERS in options and consumer_keys(options[CONSUMERS]) != consumer_keys(consumers_of(entry))
+
+
+def redefines(options: Mapping[str, Any], entry: Entry) -> bool:
+    """Return whether checked options select other changes than a subscription does, so that its position is void."""
+    switches = ("IncludeDeletions", "ArchivedDataProcessingBehavior")
+    if any(options.get(field, entry[field]) != entry[field] for field in switches):
+        return True
+    return not is_same_query(entry["Query"], options.get("Query", entry["Query"]))
 
 
 def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any]:

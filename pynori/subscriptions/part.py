@@ -24,6 +24,7 @@ from pynori.documents.stream.follower import Follower
 from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import (
     AlreadyExists,
+    Conflict,
     DatabaseClosed,
     DatabaseDoesNotExist,
     InvalidArgument,
@@ -53,6 +54,7 @@ from pynori.subscriptions.definitions import (
     consumers_of,
     imported,
     missing_subscription,
+    redefines,
     settings_in,
     shown,
 )
@@ -284,6 +286,9 @@ class Subscriptions(Part):
     ) -> tuple[Entry, bool]:
         """Apply RavenDB's SubscriptionUpdateOptions. Return the entry, and whether anything has changed.
 
+        Options that redefine the subscription need a `ChangeVector`, or Conflict is raised. With `OnlyIfRedefined`,
+        others change nothing, so that a subscription starts again once although all its workers ask for that.
+
         `authorize` raises Forbidden unless the caller may change the present entry.
         """
         options = checked_options(given)
@@ -299,6 +304,9 @@ class Subscriptions(Part):
             if (existing := self.store.get(name)) is None:
                 return await self.create(options, request), True
             entry = existing
+        is_redefined = redefines(options, entry)
+        if options.get("OnlyIfRedefined") and not is_redefined:
+            return entry, False
         settings = await self._settings(options)
         if name.strip() and to_lower(name) != to_lower(entry["SubscriptionName"]):
             settings["SubscriptionName"] = name
@@ -308,7 +316,14 @@ class Subscriptions(Part):
             return entry, False
         authorize(entry)
         await self._check({**entry, **settings}, settings)
-        return await self._change(entry, settings, request), True
+        if is_redefined and not options.get("ChangeVector"):
+            raise Conflict(
+                f"the position of the subscription '{entry['SubscriptionName']}' belongs to another definition: "
+                f"{entry['Query'][:200]}{', with deletions' if entry['IncludeDeletions'] else ''}. Choose to keep the "
+                'position or to start again: on_change="keep" or "restart" in Python, --keep-position or --start in '
+                "`pynori subscription update`, 'ChangeVector' over HTTP."
+            )
+        return await self._change(entry, settings, request, is_once=bool(options.get("OnlyIfRedefined"))), True
 
     async def put_imported(self, state: Mapping[str, Any]) -> None:
         """Create a subscription of a dump, unless it exists with the same query. An existing one is never changed.
@@ -353,8 +368,8 @@ class Subscriptions(Part):
             settings |= await self.store.starts_of_shards(options["ChangeVector"])
         return settings
 
-    async def _change(self, entry: Entry, changes: dict[str, Any], request: str = "") -> Entry:
-        fields = {"name": entry["SubscriptionName"], "changes": changes}
+    async def _change(self, entry: Entry, changes: dict[str, Any], request: str = "", is_once: bool = False) -> Entry:
+        fields = {"name": entry["SubscriptionName"], "changes": changes, "is_once": is_once}
         changed: Entry = await self.store.change("update", fields, request)
         return changed
 

@@ -63,9 +63,17 @@ def test_a_reader_cannot_empty_the_queue_of_another(node: Node, database: str) -
 
 
 @pytest.mark.parametrize("database", ["plain", "sharded"])
+def test_consuming_needs_write_permission_unless_the_reader_is_named(node: Node, database: str) -> None:
+    create(node, database, "unnamed")
+    with pytest.raises(errors.Forbidden, match=r"'write'.*--consumer"):
+        consume(node, node.bearer(**{database: "Read"}), database, "unnamed")
+    assert consume(node, node.bearer(**{database: "ReadWrite"}), database, "unnamed") == ["a"]
+
+
+@pytest.mark.parametrize("database", ["plain", "sharded"])
 def test_a_connected_worker_loses_the_subscription(node: Node, database: str) -> None:
     """The batch that it has at that time is not acknowledged."""
-    first, second = node.bearer(**{database: "Read"}), node.bearer(**{database: "Read"})
+    first, second = node.bearer(**{database: "ReadWrite"}), node.bearer(**{database: "Read"})
     create(node, database, "moved")
     change = {"Name": "moved", "Consumers": [token_id(second.token)]}
     with open_as(node, first, database) as db, pytest.raises(errors.Forbidden):
@@ -98,7 +106,9 @@ def test_a_certificate_is_checked_in_ravendbs_protocol(node: Node) -> None:
         connection.sendall(b'{"SubscriptionName": "wire"}')
         return json.JSONDecoder().raw_decode(connection.recv(4_096).decode().lstrip())[0]
 
-    create(node, "plain", "wire", "mailer")
+    create(node, "plain", "wire")
+    assert status_for(node.user(plain="Read"))["Status"] == "Closed"
+    node.root.call("POST", "/databases/plain/subscriptions/update", {"Name": "wire", "Consumers": ["mailer"]}, 201)
     refusal = status_for(node.user(plain="Read"))
     assert (refusal["Status"], refusal["Data"]["CanReconnect"]) == ("Closed", False)
     assert status_for(node.user(credential=node.certificates.client("mailer"), plain="Read"))["Status"] == "Accepted"

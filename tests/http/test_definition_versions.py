@@ -162,7 +162,9 @@ def test_a_subscription_and_a_server_wide_backup_are_found_by_id_or_name(run, op
             await api.json("PUT", f"{DB}/subscriptions?id=7", {"Name": "S", "Query": "from As"}, 201)
             first = await read(api, "subscription", 7)
             update = f"{DB}/subscriptions/update?raft-request-id=a"
-            await api.json("POST", update, {"Name": "S", "Query": "from Bs"}, 201, **matching(first))
+            await api.json(
+                "POST", update, {"Name": "S", "Query": "from Bs", "ChangeVector": "DoNotChange"}, 201, **matching(first)
+            )
             await api.json("POST", f"{DB}/subscriptions/update", {"Id": 7, "Query": "from Cs"}, 412, **matching(first))
             await api.json("DELETE", f"{DB}/admin/tasks?type=Subscription&id=7", None, 412, **matching(first))
             await api.json(

@@ -193,7 +193,13 @@ def test_opening_strategies_hold_across_nodes(cluster, db):
 @pytest.mark.parametrize(
     ("method", "path", "body", "query", "reason"),
     [
-        ("POST", "/subscriptions/update", {"Name": "all", "Query": "from Users"}, {}, '"CanReconnect": true'),
+        (
+            "POST",
+            "/subscriptions/update",
+            {"Name": "all", "Query": "from Users", "ChangeVector": "DoNotChange"},
+            {},
+            '"CanReconnect": true',
+        ),
         ("POST", "/subscriptions/drop", None, {"name": "all"}, "dropped"),
         ("POST", "/subscription-tasks/state", None, {"type": "Subscription", "taskName": "all"}, "disabled"),
         ("DELETE", "/subscriptions", None, {"taskName": "all"}, "NotFound"),

@@ -299,7 +299,7 @@ def test_a_setting_a_connection_string_and_a_subscription_show_a_concurrent_chan
     database.ask("PUT", "subscriptions?id=7", {"Name": "S", "Query": "from Notes"})
     database.open("tasks/edit", type="Subscription", id="7")
     write(page, "Query", "from Mine")
-    database.ask("POST", "subscriptions/update", {"Id": 7, "Query": "from Theirs"})
+    database.ask("POST", "subscriptions/update", {"Id": 7, "Query": "from Theirs", "ChangeVector": "DoNotChange"})
     expect(clash(page)).to_contain_text("You both changed Query")
     press(page, "Discard mine")
     expect(editor(page, "Query")).to_have_text("from Theirs")

@@ -11,9 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 import pynori
 from pynori import errors, limits
+from pynori.cli import exit_codes
+from pynori.cli.subscription import command
 from tests.api.test_verbs import run as run_verb
 from tests.waiting import wait_until
 
@@ -61,7 +64,53 @@ def test_starts_and_a_new_query(db: pynori.Database) -> None:
     fill(db, [2])
     assert drained(db, "now", Order, start="now") == [] and drained(db, "then", Order, start=vector) == ["orders/2"]
     fill(db, [3, 4])
-    assert drained(db, "now", Order, "total = 4", start="now") == ["orders/4"]
+    assert drained(db, "now", Order, "total = 4", start="now", on_change="keep") == ["orders/4"]
+
+
+def test_a_position_belongs_to_its_definition(db: pynori.Database) -> None:
+    fill(db, [1, 2])
+    assert drained(db, "s", Order, "total = 2") == ["orders/2"]
+    for source, condition, deletions in (Order, "total = 1", False), ("Others", "", False), (Order, "total = 2", True):
+        with pytest.raises(errors.Conflict, match="on_change"):
+            db.subscribe("s", source, condition, deletions=deletions)
+    assert drained(db, "s", Order, "total=2") == []
+    assert drained(db, "s", Order, "total > 0", on_change="restart") == ["orders/1", "orders/2"]
+    assert drained(db, "s", Order, "total > 0", on_change="restart") == []
+
+
+def test_a_position_belongs_to_its_field_expression(db: pynori.Database) -> None:
+    total = db.collection(Order).fields.total
+    fill(db, [1, 2, 3])
+    former = db.subscribe("s", Order, total.is_in([2, 3]), timeout=0)
+    assert drained(db, "s", Order, total.is_in([3, 2])) == ["orders/2", "orders/3"]
+    with pytest.raises(errors.Conflict, match="on_change"):
+        db.subscribe("s", Order, total == 1)
+    db.subscribe("s", Order, total == 1, on_change="restart")
+    with pytest.raises(errors.SubscriptionClosed, match="another condition"):
+        list(former)
+    assert drained(db, "s", Order, total == 1) == ["orders/1"]
+
+
+def test_a_stored_expression_without_a_digest_keeps_its_position(db: pynori.Database) -> None:
+    fill(db, [1])
+    stored = {"Name": "s", "Query": "from 'Orders' as tested_by_workers", "ChangeVector": "LastDocument"}
+    db.backend.operations.change_subscription("create", stored)
+    fill(db, [2])
+    assert drained(db, "s", Order, db.collection(Order).fields.total > 0) == ["orders/2"]
+
+
+def test_the_command_refuses_an_unknown_collection_and_a_new_query_without_a_choice(tmp_path: Path) -> None:
+    with pynori.open(tmp_path / "shop") as db:
+        fill(db, [1])
+
+    def run(action: str, *arguments: str) -> int:
+        return CliRunner().invoke(command, [action, str(tmp_path / "shop"), "s", *arguments]).exit_code
+
+    assert run("create", "from Order") == exit_codes.NOT_FOUND
+    assert run("create", "from Order", "--allow-empty") == exit_codes.DONE
+    assert run("update", "--query", "from Orders") == exit_codes.CONFLICT
+    assert run("update", "--query", "from Orders", "--keep-position") == exit_codes.DONE
+    assert run("update", "--query", "from orders where total = 1", "--start", "beginning") == exit_codes.DONE
 
 
 def test_a_document_is_with_one_worker_at_a_time(db: pynori.Database) -> None:

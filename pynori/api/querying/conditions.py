@@ -243,7 +243,10 @@ class Among(FieldTest):
         self._hashed = _hashed(operands) if len(operands) > 1 else None
 
     def _shown(self) -> str:
-        return f"{self.path.title} == {self.operands[0]!r}" if len(self.operands) == 1 else super()._shown()
+        if len(self.operands) == 1:
+            return f"{self.path.title} == {self.operands[0]!r}"
+        # Sorted, because a subscription is known by this string, and a set has another order in each process.
+        return f"{self.path.title} in {', '.join(sorted(map(repr, self.operands)))}"
 
     def accepts(self, value: Any) -> bool:
         if self.path.has_enum_values:

@@ -77,8 +77,15 @@ def _create_in(view: View, fields: Fields, raft_index: int) -> Entry:
 
 
 def update(view: View, fields: Fields, index: int) -> Entry:
-    """Change a subscription, and return its new entry. fields: name, changes."""
+    """Change a subscription, and return its new entry. fields: name, changes, is_once.
+
+    With `is_once`, nothing changes if another command has already stored the query and the choice of deletions.
+    """
     shards = _for_each_shard(view, fields, "changes")
+    _, present = _find(view, shards[0])
+    definition = {field: fields["changes"].get(field, present[field]) for field in ("Query", "IncludeDeletions")}
+    if fields.get("is_once") and definition.items() <= present.items():
+        return present
     is_new_version = any(_needs_new_version(view, shard) for shard in shards)
     updated = []
     for shard in shards:

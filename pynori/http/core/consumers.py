@@ -1,7 +1,8 @@
-"""Who may consume and who may change a subscription that names its consumers.
+"""Who may consume and who may change a subscription.
 
-An acknowledgement takes documents away from all other workers. So such a subscription serves only those whom it names,
-whatever permissions others have. A server without certificates knows nobody, and admits everybody.
+An acknowledgement takes documents away from all other workers, so it counts as a write. A subscription that names its
+consumers serves only those, whatever permissions they and others have. A server without certificates knows nobody, and
+admits everybody.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ def is_consumer(request: Request, entry: Entry) -> bool:
     """Return whether a subscription serves the caller of a request, who has read permission."""
     caller = request.caller
     consumers = consumer_keys(consumers_of(entry))
-    if not consumers or not caller.id:
+    if not consumers:
+        return request.may(Permission.WRITE)
+    if not caller.id:
         return True
     if consumers & consumer_keys([caller.name, caller.token_id]):
         return True
@@ -47,6 +50,9 @@ class ConsumerCheck:
         caller = self._request.caller
         if not is_consumer(self._request, entry):
             reason = f"{caller.title} is not among the consumers of the subscription '{entry['SubscriptionName']}'"
+            if not consumers_of(entry):
+                reason += ", and lacks the permission 'write' for its database"
+            reason += ". Name it as a consumer with `pynori subscription update --consumer`."
             self._record(entry, outcome="refused", reason=reason)
             raise Forbidden(reason)
         if not self._has_opened:

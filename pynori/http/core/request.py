@@ -460,6 +460,11 @@ class Request(RequestBase):
     def url(self) -> str:
         return f"{self.path}?{self.query_text}" if self.query_text else self.path
 
+    @property
+    def is_from_ravendb_client(self) -> bool:
+        """Whether one of RavenDB's client libraries has sent it. Their calls keep RavenDB's meanings."""
+        return b"raven-client-version" in self.fields
+
     def may(self, permission: Permission, database_name: str = "") -> bool:
         """Return whether the caller has a permission for a database.
 

@@ -15,7 +15,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.letters import to_lower
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
-from pynori.subscriptions.definitions import CONSUMERS, Entry, shown
+from pynori.subscriptions.definitions import CONSUMERS, UNCHANGED, Entry, shown
 
 TASK_TYPE = "Subscription"
 
@@ -35,6 +35,8 @@ async def update(request: Request) -> Response:
     """Change a subscription, or create it with `CreateNew`. The status is 304 if nothing has changed."""
     subscriptions = request.open_database().subscriptions
     definition = request.with_tags(request.json_object(), "MentorNode")
+    if request.is_from_ravendb_client:
+        definition["ChangeVector"] = definition.get("ChangeVector") or UNCHANGED
     entry, is_changed = await subscriptions.update(
         definition, request.raft_request_id(), partial(require_control, request)
     )
