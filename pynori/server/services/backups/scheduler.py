@@ -169,6 +169,8 @@ class Backups(Service):
         due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
         if isinstance(plan, str):
             error = plan
+        elif plan and self._state.recovery.copy_hold.is_active:
+            error = self._state.recovery.copy_hold.reason
         elif plan:
             error = self._error(plan, status)
         else:
@@ -179,6 +181,11 @@ class Backups(Service):
             connection = "NotActive"
         task_json = shapes.task(status, due, self._clock.now())
         return task_json | {"Error": error or None, "TaskConnectionStatus": connection}
+
+    @property
+    def node(self) -> Node:
+        """The services that backup runs share."""
+        return self._node
 
     def plans(self) -> Iterator[tuple[str, Plan]]:
         """The tasks that are switched on, each with the name of its database."""
@@ -325,6 +332,8 @@ class Backups(Service):
 
     def _should_run_here(self, database: str, plan: Plan) -> bool:
         """Return whether this node should run a task: it is responsible, or stands in for a node that is away."""
+        if self._state.recovery.copy_hold.is_active:
+            return False
         record = self._state.records.shared(database)
         node = self._state.node_tag
         members = sorted(self._state.records.topology(database).members)
