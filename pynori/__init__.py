@@ -159,19 +159,27 @@ def aopen(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: U
     return Opening(lambda: open(place, *more, **options))
 
 
-def restore(backups: os.PathLike[str] | str, target: os.PathLike[str] | str, **options: Unpack[Keywords]) -> Database:
+def restore(
+    backups: os.PathLike[str] | str,
+    target: os.PathLike[str] | str,
+    *,
+    allow_partial_restore: bool = False,
+    **options: Unpack[Keywords],
+) -> Database:
     """Create a new database from the latest backup in a folder, and open it.
 
     The CLI command `pynori restore` also restores earlier backups, and reads buckets.
 
     Args:
-        backups: The folder that was passed to `Database.backup`. For a server, it is on the server's disk.
+        backups: The folder that was passed to `Database.backup`, or one file in it. A server reads its own disk.
         target: The folder or URL of the new database.
+        allow_partial_restore: Leave out identities and compare-exchange values, which a folder cannot store.
         options: As for `open`. An encrypted backup needs `key`.
 
     Raises:
         AlreadyExists: The target exists.
         BackupDoesNotExist: The folder contains no backup.
+        InvalidArgument: The folder has backups of several databases, or the newest is in doubt. Name a file.
     """
     from pynori.api.options import Options
 
@@ -183,7 +191,7 @@ def restore(backups: os.PathLike[str] | str, target: os.PathLike[str] | str, **o
     else:
         from pynori.embed.operations import restore_in_folder
 
-        restore_in_folder(folder, place, Options(**options))
+        restore_in_folder(folder, place, Options(**options), allow_partial_restore)
     return open(place, **options)
 
 

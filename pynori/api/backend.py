@@ -599,16 +599,6 @@ class Backend(ABC):
         `turn` counts the attempts, so that the nodes are tried in turn.
         """
 
-    @abstractmethod
-    def parcel_after(self, etag: int) -> bytes:
-        """As `pynori.documents.transfer.parcel_after`."""
-
-    @abstractmethod
-    def parcel_of_chunks(self, names: bytes) -> bytes: ...
-
-    @abstractmethod
-    def put_parcel(self, parcel: bytes) -> None: ...
-
     # ---- indexes
 
     @abstractmethod

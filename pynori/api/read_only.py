@@ -33,7 +33,7 @@ class ReadOnlyBackend(Backend):
         super().__init__(*arguments)
         self.operations = cast("Operations", _ReadOnlyOperations(self.operations))
 
-    put = edit = upsert = increment = stage = put_parcel = new_id = new_ids = _refuse
+    put = edit = upsert = increment = stage = new_id = new_ids = _refuse
     put_indexes = delete_index = checkpoint = worker_socket = _refuse
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:

@@ -22,8 +22,9 @@ from pynori.backup import names
 from pynori.backup.destinations import Destination
 from pynori.backup.destinations_base import Archived
 from pynori.backup.files import FileReader, Summary
+from pynori.backup.lineages import name_lineages
 from pynori.backup.names import BackupFile, Chain
-from pynori.documents.restore_points import RestorePoint, first_undoubted
+from pynori.documents.restore_points import BY_RESTORED_COPY, RestorePoint, choose_point
 from pynori.errors import BackupDoesNotExist, Corrupt, InvalidArgument, StorageFailed
 from pynori.runtime.time.clock import SystemClock
 
@@ -58,17 +59,22 @@ def restore_points(destination: Destination) -> list[RestorePoint]:
     """Return all backups in a destination and its subfolders, newest first. Raises BackupDoesNotExist if there
     is none.
     """
-    points: list[RestorePoint] = []
+    listed: list[tuple[RestorePoint, Summary | None]] = []
     for chain in _chains_at(destination):
-        points += map(_Links(destination, chain).point, chain.files)
+        links = _Links(destination, chain)
+        listed += ((links.point(file), links.summaries.get(file)) for file in chain.files)
+    lineages = name_lineages(summary for _, summary in listed if summary)
+    points = [
+        msgspec.structs.replace(point, lineage=lineages[summary.id]) if summary else point for point, summary in listed
+    ]
     return sorted(points, key=lambda each: (each.date_time, each.file_name), reverse=True)
 
 
 def files_to_restore(destination: Destination, last: str = "") -> list[BackupFile]:
     """Return the files of a chain in order, from its full backup to the file named `last`.
 
-    If `last` is "", the destination must have only one chain, and the list ends with its newest file that is not in
-    doubt. Raises BackupDoesNotExist, InvalidArgument or Corrupt.
+    If `last` is "", the destination must have only one chain, and the list ends with its newest file, which must not be
+    in doubt. Raises BackupDoesNotExist, InvalidArgument or Corrupt.
     """
     name = last.replace("\\", "/").rpartition("/")[2]
     if names.is_part(name):
@@ -84,9 +90,8 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
         raise InvalidArgument(f"{destination} contains {len(ends)} backup chains. Name one, such as {newest}")
     chain, end = ends[0]
     links = _Links(destination, chain)
-    if not name and links.point(end).doubt:
-        by_point = {links.point(file): file for file in reversed(chain.files)}
-        end = by_point[first_undoubted(list(by_point))]
+    if not name:
+        choose_point([links.point(file) for file in reversed(chain.files)], str(destination))
     return list(links.back_from(end))[::-1]
 
 
@@ -114,13 +119,13 @@ class _Links:
         self._destination = destination
         self._chain = chain
         self._by_name = {file.name: file for file in chain.files}
-        self._summaries: dict[BackupFile, Summary] = {}
+        self.summaries: dict[BackupFile, Summary] = {}  # those that have been read
         self._points: dict[BackupFile, RestorePoint] = {}
 
     def summary(self, file: BackupFile) -> Summary:
-        if file not in self._summaries:
-            self._summaries[file] = read_summary(self._destination, file.path)
-        return self._summaries[file]
+        if file not in self.summaries:
+            self.summaries[file] = read_summary(self._destination, file.path)
+        return self.summaries[file]
 
     def back_from(self, last: BackupFile) -> Iterator[BackupFile]:
         """Yield `last` and then its predecessors, back to the full backup."""
@@ -173,7 +178,7 @@ class _Links:
         zone.
         """
         if names.COPY_MARK in self._chain.marks:
-            return "a restored copy made it while the original database was still making backups"
+            return BY_RESTORED_COPY
         if summary.made_at > SystemClock().now() + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX):
             return "it is dated in the future"
         if summary.doubt is None and any(mark.endswith(names.BEHIND) for mark in self._chain.marks):

@@ -95,6 +95,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     samples: tuple[Sample, ...] = ()
     # Why the file may not hold the database's latest state. It is "" if there is no reason, and None in version 0.1.0.
     doubt: str | None = None
+    # The id that all instances of the database share. It is "" in a backup of version 0.4.0 or earlier.
+    group: str = ""
     parts: tuple[Part, ...] = ()  # Only a manifest has parts.
     shard: int | None = None  # The number of the shard, if this file is a part.
 

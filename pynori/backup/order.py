@@ -9,6 +9,8 @@ from pynori.backup.destinations import Destination
 from pynori.errors import InvalidArgument
 from pynori.security.keys import Key
 
+ONLY_ON_SERVERS = "which only a server has"  # ends the description of what a restore into a folder leaves out
+
 
 @dataclass(frozen=True, slots=True)
 class BackupOrder:
@@ -21,6 +23,7 @@ class BackupOrder:
     in_the_clear: bool = False
     # The key of the cluster's state in base64, for the files of a stopped server that has a master key.
     state_key: str = ""
+    without_state: bool = False  # Leave out what a stopped server keeps in that state.
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,8 +38,17 @@ class RestoreOrder:
     disable_tasks: bool = False
     skip_indexes: bool = False
     start_tasks: bool = False  # Also start the tasks whose destinations the original may still write to.
+    replication_factor: int | None = None  # If None, the new database gets as many copies as its original had.
+    consistency: str | None = None  # "Strong" or "Eventual". If None, that of the original.
+    allow_partial: bool = False  # Restore into a folder, although only a server can store some of the data.
+    # The backup has the latest state of its database, so that generated ids go on as they are.
+    is_copy: bool = False
 
     def __post_init__(self) -> None:
+        if self.replication_factor is not None and self.replication_factor < 1:
+            raise InvalidArgument(f"the replication factor must be 1 or more, got {self.replication_factor}")
+        if self.consistency not in (None, "Strong", "Eventual"):
+            raise InvalidArgument(f"the consistency must be Strong or Eventual, got {str(self.consistency)[:40]!r}")
         if self.start_tasks and self.disable_tasks:
             raise InvalidArgument("a restore cannot both start and disable the ongoing tasks")
         if self.in_the_clear and self.key is not None:

@@ -28,12 +28,35 @@ from pynori.backup.index_images import adopt_images, write_piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.source import Origin
+from pynori.documents.horizons import POSITIONS
+from pynori.documents.numbers import RESTORED_POSITION
 from pynori.errors import Corrupt, WrongKey, with_our_errors
 from pynori.security.keys import Key
 
 # The prefixes of the positions that are not restored, because they mean nothing to the new database. They refer to the
 # old cluster's log, to the processes that shared the old folder, to the old shard, and to its strong sequence.
 _LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/", b"position/shard/", b"position/strong")
+_RESTORED_KEY: Final = POSITIONS + RESTORED_POSITION.encode()
+
+
+def backup_key_of(order: RestoreOrder, summary: Summary) -> Key | None:
+    """Return the key that opens a backup, or None if it is not encrypted. Raises WrongKey."""
+    name = order.backups.address_of(summary.path)
+    if not summary.is_encrypted:
+        if order.backup_key:
+            raise WrongKey(f"{name} is not encrypted, but a key was given for it")
+        return None
+    key = order.backup_key or order.key
+    if key is None:
+        raise WrongKey(f"{name} is encrypted, and no key was given")
+    if mark_of(key) != summary.key_mark:
+        raise WrongKey(f"{name} is encrypted with another key")
+    return key
+
+
+def mark_restored(store: DocumentStore) -> None:
+    """Make a store that has no writer end its generated ids with a tag of its own."""
+    restore_records(store, False, [(_RESTORED_KEY, (1).to_bytes(8, "little"))])
 
 
 class Restoration:
@@ -54,9 +77,7 @@ class Restoration:
         self.summary = summary = read_summary(order.backups, files[-1].path)
         if summary.shard is not None and not is_part:
             raise only_one_shard(self._name)
-        if order.backup_key and not summary.is_encrypted:
-            raise WrongKey(f"{self._name} is not encrypted, but a key was given for it")
-        self._backup_key = (order.backup_key or order.key) if summary.is_encrypted else None
+        self._backup_key = backup_key_of(order, summary)
         # The key of the new database. An encrypted database stays encrypted, unless the order says otherwise.
         self.key = order.key or (self._backup_key if summary.database_key_mark and not order.in_the_clear else None)
         # The files of indexes (`index_images.py`) are used only if the snapshot is the last file of the chain. They
@@ -72,6 +93,10 @@ class Restoration:
         self.origin = definition.origin or Origin()
         skipped = ("Indexes", "AutoIndexes", "IndexesHistory") if order.skip_indexes else ()
         self.record = {field: value for field, value in definition.record.items() if field not in skipped}
+        # Whether numbers of ids may have been given out that the backup does not know, now or at an earlier restore.
+        self.needs_own_id_tag = not order.is_copy or any(
+            key == _RESTORED_KEY for records in self.entries(Piece.DATABASE) for key, _ in records
+        )
 
     def _listed_blocks(self, check: Check) -> Iterator[tuple[Piece, bytes]]:
         """Read the whole chain, and yield each block that the last file's summary lists once, still compressed."""

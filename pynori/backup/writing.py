@@ -189,7 +189,7 @@ class Backup:
             last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
             database_key_mark=mark_of(source.key), blocks=blocks, samples=samples,
-            doubt=moment.doubt, shard=self.shard,
+            doubt=moment.doubt, group=moment.origin.group if moment.origin else source.database_id, shard=self.shard,
         )  # fmt: skip
 
 

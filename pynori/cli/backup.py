@@ -49,16 +49,18 @@ def command(
         key = key_in(backup_key_file)
         order = BackupOrder(place_of(backups), incremental, snapshot, key.text() if key else "", in_the_clear)
         served = served_at(database)
-        path = _back_up_on_server(*served, order) if served else _back_up_folder(database, order)
+        path = _back_up_on_server(*served, order) if served else back_up_folder(database, order)
         show(destination_at(backups).address_of(path))
 
 
-def _back_up_folder(folder: str, order: BackupOrder) -> str:
+def back_up_folder(folder: str, order: BackupOrder) -> str:
+    """Back up the database in a folder, and return the path of the file within its destination."""
     from pynori.embed.held import Held
     from pynori.embed.joined import Joined
     from pynori.embed.store import data_directory_of
 
-    if (data := data_directory_of(resolve(folder))) and (key := key_of(data / "System")):
+    data = data_directory_of(resolve(folder))
+    if data and not order.without_state and (key := key_of(data / "System")):
         order = replace(order, state_key=key.text())
     with database_at(folder) as database:
         assert isinstance(database.backend, Held | Joined)

@@ -70,22 +70,24 @@ def duration(text: str) -> str:
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backups with this key.")
 @click.option("--node", type=NODE_AS_TAG, help="The preferred node for the backups.")
 @click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
-@click.option("--name", default="Backup", show_default=True, help="The task to create or replace.")
+@click.option("--name", default="Backup", show_default=True, help="The name of the task.")
+@click.option("--replace", is_flag=True, help="Replace the task of this name if it differs.")
 def schedule(
     url: str, database: str, backups: str, full: str, incremental: str | None, time_zone: str, keep_for: str | None,
     keep_last: int | None, snapshot: bool, backup_key_file: Path | None, node: str | None, pin: bool, name: str,
+    replace: bool,
 ) -> None:  # fmt: skip
     """Back up DATABASE on a schedule to BACKUPS, a folder on the server or an S3 bucket.
 
     \b
     pynori backup schedule Shop /var/backups/shop --incremental '*/5 * * * *' --keep-for 14d
-    pynori backup schedule '*' s3://backups/all --full @daily --keep-last 7        all databases, also future ones
+    pynori backup schedule '*' s3://backups/all --full @daily --keep-last 7     all databases, and the key-value service
     """
     url, database = _locate(url, database)
     with ending_on_errors():
         key, place = key_in(backup_key_file), place_of(backups)
     if isinstance(place, dict) and place["AwsSessionToken"]:
-        say("AWS_SESSION_TOKEN is set: the task will fail when these temporary credentials expire")
+        raise click.UsageError("AWS_SESSION_TOKEN is set, but a task needs credentials that do not expire")
     task = {
         "Name": name, "BackupType": "Snapshot" if snapshot else "Backup", "MentorNode": node, "PinToMentorNode": pin,
         "FullBackupFrequency": full, "IncrementalBackupFrequency": incremental, "TimeZone": time_zone,
@@ -95,18 +97,44 @@ def schedule(
     }  # fmt: skip
     with server_at(url) as client:
         earlier = next((existing for existing in _tasks(client, database) if existing["TaskName"] == name), {})
+        if earlier and not replace:
+            _keep_existing(_definition_of(client, database, earlier), task)
+            return
         if database == ALL:
             client.call("PUT", f"{SERVER_WIDE}/backup", task | {"ExcludedDatabases": earlier.get("ExcludedDatabases")})
-            was_encrypted, is_encrypted = earlier.get("BackupEncryptionSettings"), key is not None
         else:
             path = database_path(database, "/admin/periodic-backup")
             saved = client.call("POST", path, task | {"TaskId": earlier.get("TaskId")})
             stored = _task(client, database, str(saved["TaskId"]))
-            was_encrypted, is_encrypted = earlier.get("IsEncrypted"), stored["IsEncrypted"]
             show(*_lines(database, stored))
     say(f"The task '{name}' was {'replaced' if earlier else 'defined'}")
-    if was_encrypted and not is_encrypted:
-        say("Its backups were encrypted, and the next ones will not be: --backup-key-file is missing")
+
+
+def _definition_of(client: HttpClient, database: str, listed: dict[str, Any]) -> dict[str, Any]:
+    """Return the stored definition of a task that `_tasks` has listed."""
+    if database == ALL:
+        return listed
+    tasks = client.get_json(database_path(database, "/admin/record"))["PeriodicBackups"]
+    return dict(next(task for task in tasks if task["TaskId"] == listed["TaskId"]))
+
+
+def _keep_existing(stored: dict[str, Any], wanted: dict[str, Any]) -> None:
+    """Say that a task is already as wanted, or end the program with what differs."""
+
+    def is_same(stored_value: Any, wanted_value: Any) -> bool:
+        if isinstance(wanted_value, dict):
+            return all(is_same((stored_value or {}).get(name), value) for name, value in wanted_value.items())
+        return bool((stored_value or None) == (wanted_value or None))
+
+    defaults = dict.fromkeys(("LocalSettings", "S3Settings", "Disabled"))
+    fields = defaults | wanted | {"BackupEncryptionSettings": wanted["BackupEncryptionSettings"] or {"Key": None}}
+    if differing := [field for field, value in fields.items() if not is_same(stored.get(field), value)]:
+        end(
+            exit_codes.CONFLICT,
+            f"the task '{wanted['Name']}' already exists, and differs in {', '.join(differing)}. "
+            "Use --name to add a second task, or --replace.",
+        )
+    say(f"The task '{wanted['Name']}' is already defined like this")
 
 
 @subcommands.command()

@@ -13,10 +13,10 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import HttpClient, RequestFailed, with_query
+from pynori.client.http import HttpClient, with_query
 from pynori.cluster.model import strong
-from pynori.errors import RouteNotFound
 from pynori.letters import to_lower
+from pynori.limits import NEW_DATABASE_COPIES
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.sharding.shard_names import describe_group, split_name
 
@@ -59,9 +59,9 @@ def list_all(url: str) -> None:
             roles.append("its consistency is being converted")
         elif database.get("Consistency") == strong.STRONG:
             roles.append("strong")
-        if not database.get("ReachesMajority", True):
-            roles.append("this node reaches no majority of its voters")
         show(f"{database['Name']:24} {database['State']:28} {'; '.join(roles)}")
+        if database["Condition"]:
+            show(f"{'':24} {with_names(database['Condition'])}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
                 show(f"{'':24} {name_of(tag)}: {with_names(status['LastError'])}")
@@ -70,7 +70,11 @@ def list_all(url: str) -> None:
 @command.command()
 @URL
 @click.argument("name")
-@click.option("--replication-factor", default=1, show_default=True, help="The number of nodes that hold the database.")
+@click.option(
+    "--replication-factor",
+    type=click.IntRange(1),
+    help="The number of nodes that hold the database.  [default: those of --node, or else 3 if there are as many]",
+)
 @click.option(
     "--node",
     "nodes",
@@ -89,9 +93,17 @@ def list_all(url: str) -> None:
 )
 @key_option("--key-file", "Encrypt the database with this key.")
 def create(
-    url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool, shards: int, mode: str | None
+    url: str,
+    name: str,
+    replication_factor: int | None,
+    nodes: tuple[str, ...],
+    dynamic: bool,
+    shards: int,
+    mode: str | None,
 ) -> None:
     """Create database NAME."""
+    if nodes and (replication_factor or 0) > len(nodes):
+        raise click.UsageError(f"{replication_factor} copies need as many --node options, got {len(nodes)}")
     topology = {"Members": list(nodes), "DynamicNodesDistribution": dynamic}
     record: dict[str, Any] = {"DatabaseName": name, "Topology": topology}
     if shards:
@@ -105,14 +117,17 @@ def create(
             if not client.is_secure:
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
+        if replication_factor is None:
+            member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
+            replication_factor = len(nodes) or max(1, min(member_count, NEW_DATABASE_COPIES))
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]
         say(f"{name} is on {names_of(members)}")
-        if len(members) < replication_factor:
-            say(f"It has fewer than {replication_factor} copies, because the cluster has too few nodes.")
         if mode or (len(members) > 1 and max(replication_factor, len(nodes)) > 1):
             consistency.say_choice(client, name)
+    if len(members) < replication_factor:
+        end(exit_codes.PARTLY_DONE, f"it has fewer than {replication_factor} copies, because there are too few nodes")
 
 
 @command.command()
@@ -128,26 +143,19 @@ def create(
 @SHARD
 def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> None:
     """Delete database NAME on all nodes, with all of its shards. A single shard is refused: merge it instead."""
+    with server_at(url) as client:
+        nodes = ", ".join(_existing_nodes_of(client, name))
+        deleted = _describe_with_shards(client, name)
     if dry_run and _is_deletion_ignored(url, name, keep_files):
         show_dry_run(f"do nothing: {_describe_lock(name)}")
         return
-    with server_at(url) as client:
-        deleted = _describe_with_shards(client, name)
-        is_missing_shard = split_name(name)[1] is not None and not _nodes_of(client, name)
-        if dry_run or (is_at_terminal() and not yes):
-            nodes = ", ".join(_nodes_of(client, name))
-            files = "keep its files" if keep_files else "its files"
-            if dry_run:
-                show_dry_run(
-                    f"delete {deleted} on node {nodes}, and {files}"
-                    if nodes
-                    else f"do nothing: there is no {describe_group(name)}"
-                )
-                return
-            if nodes:
-                confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
-    if _delete(url, name, HardDelete=not keep_files):
-        say(f"there is no {deleted}" if is_missing_shard else f"{deleted} was deleted")
+    if dry_run:
+        show_dry_run(f"delete {deleted} on node {nodes}, and {'keep its files' if keep_files else 'its files'}")
+        return
+    if is_at_terminal() and not yes:
+        confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
+    _delete(url, name, HardDelete=not keep_files)
+    say(f"{deleted} was deleted")
 
 
 @command.command("add-node")
@@ -170,42 +178,31 @@ def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
 @click.argument("node", type=NODE_AS_TAG)
 @click.option("--keep-files", is_flag=True, help="Keep the files on that node.")
 @click.option("--force", is_flag=True, help="Give up the writes that only NODE has. Another complete copy must stay.")
-@YES
+@click.option("--yes", "-y", is_flag=True, expose_value=False, help="Has no effect, since nothing is asked.")
 @DRY_RUN
 @SHARD
-def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, yes: bool, dry_run: bool) -> None:
+def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, dry_run: bool) -> None:
     """Delete the copy of database NAME on NODE, once another member has all its writes.
 
-    If NODE is the only node of the database, the database is deleted.
+    The last copy is refused: only `pynori database delete` deletes a database.
     """
+    with server_at(url) as client:
+        nodes = _existing_nodes_of(client, name)
+    if node not in nodes:
+        end(exit_codes.NOT_FOUND, f"node {name_of(node)} has no copy of {describe_group(name)}")
+    if nodes == [node] and split_name(name)[1] is None:
+        advice = f"To delete the database, run: {format_group_command('delete', name)}"
+        end(exit_codes.FAILED, f"node {name_of(node)} has the only copy of {describe_group(name)}. {advice}")
     if dry_run and _is_deletion_ignored(url, name, keep_files, node):
         show_dry_run(f"do nothing: {_describe_lock(name)}")
         return
-    with server_at(url) as client:
-        nodes = _nodes_of(client, name)
-        if dry_run and node not in nodes:
-            show_dry_run(f"do nothing: node {node} has no copy of {describe_group(name)}")
-            return
-        if dry_run:
+    if dry_run:
+        with server_at(url) as client:
             preview = maintenance.preview_removal(client, name, node, force, keep_files)
-            action = (
-                f"delete the database {describe_group(name)}"
-                if preview["DeletesDatabase"]
-                else f"delete {describe_group(name)} on node {node}"
-            )
-            show_dry_run(action, preview["Losses"])
-            return
-    is_only_copy = nodes == [node]
-    if is_only_copy and is_at_terminal() and not yes:
-        confirm(f"Node {node} has the only copy of {describe_group(name)}, so this deletes the database.", name)
-    if not _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy):
+        show_dry_run(f"delete {describe_group(name)} on node {node}", preview["Losses"])
         return
-    if is_only_copy:
-        say(f"{describe_group(name)} was deleted on {name_of(node)}. That was its only node, so the database is gone")
-    elif node in nodes:
-        say(f"{describe_group(name)} was deleted on {name_of(node)}")
-    else:
-        say(f"node {name_of(node)} has no copy of {describe_group(name)}")
+    _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=True)
+    say(f"{describe_group(name)} was deleted on {name_of(node)}")
 
 
 @command.command("set-replication-factor")
@@ -356,33 +353,34 @@ def _nodes_of(client: HttpClient, name: str) -> list[str]:
     return list(dict.fromkeys(tag for group in matching for tag in group["Status"]))
 
 
+def _existing_nodes_of(client: HttpClient, name: str) -> list[str]:
+    """Return the tags of the nodes that hold a database or a shard, or end the program if there is no such one."""
+    names = client.get_json("/databases?namesOnly=true")["Databases"]
+    nodes = _nodes_of(client, name)
+    if not nodes and to_lower(name) not in map(to_lower, names):
+        end(exit_codes.NOT_FOUND, f"there is no {describe_group(name)}, so nothing was deleted")
+    return nodes
+
+
 def _is_deletion_ignored(url: str, name: str, keep_files: bool, node: str | None = None) -> bool:
     """Return whether a lock would make a deletion do nothing. End the program if the server would refuse it."""
     path = with_query(
         "/admin/databases/delete/preview", name=name, node=node, **{"keep-files": to_lower(str(keep_files))}
     )
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
-        try:
-            return bool(client.get_json(path)["IsIgnored"])
-        except RequestFailed as error:
-            if error.wire_name != RouteNotFound.wire_name:
-                raise
-    say("this node is older than version 0.4.0, so it does not tell whether a lock or a shard prevents the deletion")
-    return False
+        return bool(client.get_json(path)["IsIgnored"])
 
 
 def _describe_lock(name: str) -> str:
     return f"{describe_group(name)} has the lock mode PreventDeletesIgnore"
 
 
-def _delete(url: str, name: str, **parameters: Any) -> bool:
-    """Send a deletion, and return False if a lock has made the server ignore it."""
+def _delete(url: str, name: str, **parameters: Any) -> None:
+    """Send a deletion, and end the program if a lock has made the server ignore it."""
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
         answer = client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], **parameters})
     if answer["RaftCommandIndex"] < 0:
-        say(f"nothing was deleted: {_describe_lock(name)}")
-        return False
+        end(exit_codes.FAILED, f"nothing was deleted: {_describe_lock(name)}")
     say_losses(answer.get("Losses", ()))
     if answer["PendingDeletes"]:
         say(f"node {names_of(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")
-    return True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
@@ -17,7 +17,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
 from pynori.cli.keys import given_key, key_of, with_keys
-from pynori.cli.named_database import ending_on_errors
+from pynori.cli.named_database import ending_on_errors, refusing_shards
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of
@@ -87,7 +87,9 @@ def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFo
     """Open the folder that the options name. An error in doing so ends the program."""
     from pynori.embed.dumps import opened_folder
 
-    with ending_on_errors(), opened_folder(given["folder"], create, key_of(given["folder"])) as folder:
+    with ending_on_errors(), ExitStack() as stack:
+        with refusing_shards():
+            folder = stack.enter_context(opened_folder(given["folder"], create, key_of(given["folder"])))
         yield folder
 
 

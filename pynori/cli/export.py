@@ -17,11 +17,12 @@ import msgspec
 from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.files import write_lines
+from pynori.cli.named_database import is_served_encrypted
 from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
-from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
+from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.importer.extensions import extension_kind
@@ -135,9 +136,7 @@ def _open_source(stack: ExitStack, database: str | None, url: str, is_dump: bool
 def _is_encrypted(source: Source) -> bool:
     if not isinstance(source, _Served):
         return source.database.options.key is not None
-    if not source.client.is_secure:  # Only a secured server encrypts.
-        return False
-    return bool(source.client.get_json(with_query("/databases", name=source.name)).get("IsEncrypted"))
+    return is_served_encrypted(source.client, source.name)
 
 
 def _require_collection(source: Source, collection: str) -> None:

@@ -21,7 +21,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "import": ("import_rows", "Import a CSV, JSON or Excel file, or a RavenDB dump."),
     "export": ("export", "Export a database as JSON lines or as a RavenDB dump."),
     "query": ("query", "Run a query and output a table, JSON, CSV or Parquet."),
-    "copy": ("copy", "Copy a database from a folder to a server, or back."),
+    "copy": ("copy", "Copy a database from a folder or a server to a new one."),
     "backup": ("backup", "Back up a database to a folder or an S3 bucket, now or on a schedule."),
     "restore": ("restore", "List backups, or restore one as a new database."),
     "explain": ("explain", "Show the query plan and timings of a query."),

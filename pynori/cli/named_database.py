@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import warnings
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,8 +15,9 @@ from pynori.cli.keys import key_of
 from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
 from pynori.client.backend import ServerBackend
+from pynori.client.http import HttpClient, with_query
+from pynori.runtime.files.folders import OneShardWarning
 from pynori.security.key_ring import is_encrypted
-from pynori.security.keys import Key
 
 CODES = {
     errors.NodesNotReachable: exit_codes.NOT_REACHABLE,
@@ -23,23 +25,37 @@ CODES = {
     errors.IndexDoesNotExist: exit_codes.NOT_FOUND,
     errors.BackupDoesNotExist: exit_codes.NOT_FOUND,
     errors.Forbidden: exit_codes.NOT_ALLOWED,
+    errors.Conflict: exit_codes.CONFLICT,
     errors.AlreadyExists: exit_codes.CONFLICT,
 }
 
 
 @contextmanager
-def database_at(
-    place: str, *, create: bool = False, find_key: Callable[[Path], Key | None] = key_of, token: str | None = None
-) -> Iterator[pynori.Database]:
-    """Open a database. A `token` replaces the token or the certificate of the running subcommand."""
-    credentials = tls_keywords()
-    if token:
-        credentials = {"authority": credentials.get("authority"), "token": token}
+def database_at(place: str) -> Iterator[pynori.Database]:
+    """Open a database that exists. The folder of a single shard is refused."""
     require_owner(Path(place))
     with ending_on_errors():
-        key = find_key(Path(place))
-        with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **credentials) as opened:
+        key = key_of(Path(place))
+        with refusing_shards():
+            opened = pynori.open(place, create=False, cache="none", topology_cache=False, key=key, **tls_keywords())
+        with opened:
             yield opened
+
+
+@contextmanager
+def refusing_shards() -> Iterator[None]:
+    """End the program if the block opens the folder of one shard, whose documents would pass for the database."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", OneShardWarning)
+            yield
+    except OneShardWarning as warning:
+        end(exit_codes.FAILED, f"{warning}. Use the database through its server, or rescue it with `pynori salvage`.")
+
+
+def is_served_encrypted(client: HttpClient, name: str) -> bool:
+    """Return whether a server's database is encrypted. Only a secured server encrypts."""
+    return client.is_secure and bool(client.get_json(with_query("/databases", name=name)).get("IsEncrypted"))
 
 
 def is_encrypted_at(place: str, opened: pynori.Database) -> bool:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import math
 import re
-from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -14,19 +14,17 @@ import msgspec
 from pynori.backup.chains import only_one_shard, restore_points
 from pynori.backup.destinations import destination_at
 from pynori.backup.names import UNKNOWN_TIME, backup_file, is_part
-from pynori.backup.order import RestoreOrder
+from pynori.backup.order import ONLY_ON_SERVERS, RestoreOrder
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.files import using
+from pynori.cli.keys import Command
 from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
-from pynori.client.http import RequestFailed, ServerNotReachable, with_query
-from pynori.documents.restore_points import RestorePoint, first_undoubted
-from pynori.errors import BackupDoesNotExist, InvalidArgument
+from pynori.documents.restore_points import RestorePoint, choose_named, choose_point
+from pynori.errors import BackupDoesNotExist
 from pynori.letters import to_lower
-from pynori.limits import NEW_DATABASE_COPIES
-from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import SystemClock
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.security.keys import key_in
@@ -34,11 +32,36 @@ from pynori.security.keys import key_in
 TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?")
 
 
+def shape_options(function: Command) -> Command:
+    """Add the options about the new database that `restore` and `copy` share. They are fields of `RestoreOrder`."""
+    options = (
+        click.option(
+            "--replication-factor",
+            type=click.IntRange(1),
+            help="The number of copies on a cluster.  [default: as many as the original had, and 3 for a folder's]",
+        ),
+        click.option(
+            "--consistency",
+            type=click.Choice(["Strong", "Eventual"], case_sensitive=False),
+            help="The consistency of the copies.  [default: that of the original]",
+        ),
+        click.option(
+            "--allow-partial",
+            is_flag=True,
+            help="Leave out what cannot be carried over, such as identities and compare-exchange values for a folder.",
+        ),
+    )
+    for add in reversed(options):
+        function = add(function)
+    return function
+
+
 @click.command
 @click.argument("backups")
 @click.argument("target", required=False)
 @click.option("--before", help="Use the last backup before this local time: 10:42, '2026-03-09 10:42', or 09:42Z.")
 @click.option("--database", help="Use only backups of this database.")
+@click.option("--lineage", help="Use only backups of this lineage, if different databases have the same name.")
 @click.option("--disable-tasks", is_flag=True, help="Disable all ongoing tasks of the new database.")
 @click.option("--start-tasks", is_flag=True, help="Start the tasks even if the original may still run them.")
 @click.option("--skip-indexes", is_flag=True, help="Leave out the indexes.")
@@ -46,16 +69,25 @@ TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)
 @click.option("--backup-key-file", type=KEY_FILE, help="The key of the backup.")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the new database, even if its source was encrypted.")
 @click.option("--url", help="Without TARGET: list the backups that this server finds at BACKUPS.")
+@shape_options
 @AS_JSON
 @with_tls
 def command(
-    backups: str, target: str | None, before: str | None, database: str | None, key_file: Path | None,
-    backup_key_file: Path | None, url: str | None, as_json: bool, **switches: bool,
-) -> None:  # fmt: skip
+    backups: str,
+    target: str | None,
+    before: str | None,
+    database: str | None,
+    lineage: str | None,
+    key_file: Path | None,
+    backup_key_file: Path | None,
+    url: str | None,
+    as_json: bool,
+    **choices: Any,
+) -> None:
     """Restore the newest backup in BACKUPS as the new database TARGET, a URL or a folder.
 
     BACKUPS is a folder, a bucket, or one file in either. Without TARGET the backups are listed.
-    A backup that is in doubt is restored only if BACKUPS names its file.
+    If the newest backup is in doubt, BACKUPS must name a file.
 
     \b
     pynori restore /var/backups/shop
@@ -67,38 +99,36 @@ def command(
     served = served_at(target) if target else None
     moment = None if before is None else moment_of(before, SystemClock().now())
     with ending_on_errors():
-        points = _filter_points(_points(backups, served[0] if served else url), database, moment)
+        points = _points(backups, served[0] if served else url)
+        if lineage is not None and not (points := [point for point in points if point.lineage == lineage]):
+            raise BackupDoesNotExist(f"{backups} has no backup of the lineage {lineage}")
+        points = _filter_points(points, database, moment)
         if not target:
             _list(points, as_json)
             return
-        if len(names := sorted({candidate.database_name for candidate in points})) > 1:
-            raise InvalidArgument(f"{backups} contains backups of {', '.join(names)}. Choose one with --database.")
-        point = points[0] if backup_file(backups) else first_undoubted(points)
-        if skipped := points[: points.index(point)]:
-            say(f"Skipping {len(skipped)} newer backups that are in doubt, the newest because {skipped[0].doubt}")
+        point = points[0] if backup_file(backups) else choose_point(points, backups)
         key, backup_key = key_in(key_file), key_in(backup_key_file)
-        order = RestoreOrder(destination_at(point.location), point.file_name, key, backup_key, **switches)
+        order = RestoreOrder(destination_at(point.location), point.file_name, key, backup_key, **choices)
         say(f"Restoring {point.file_name}, made at {_shown(point.date_time)}")
-        result = _to_server(*served, order) if served else _to_folder(Path(target), order)
+        result = _to_server(*served, order) if served else to_folder(Path(target), order)
     if as_json:
         print_json(backup=point, result=result)
     say(f"Restored to {target}.")
-    if served:
-        _report_single_copy(*served)
+    report(result, order)
+
+
+def report(result: dict[str, Any], order: RestoreOrder) -> None:
+    """Say what a restore has decided about copies and tasks, and exit with 8 if it has left something out unasked."""
+    if (count := result.get("ReplicationFactor", 1)) > 1:
+        say(f"It has {count} copies.")
     _report_tasks(result.get("Tasks") or [])
-    if result.get("LeftOut"):
-        end(exit_codes.PARTLY_DONE, "\n  ".join(["not restored:", *result["LeftOut"]]))
-
-
-def _report_single_copy(url: str, name: str) -> None:
-    """Say so if a database is on only one node of a larger cluster. A failure here does not fail the restore."""
-    with server_at(url) as client, suppress(RequestFailed, ServerNotReachable):
-        member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
-        if member_count > 1 and len(client.get_json(with_query("/topology", name=name))["Nodes"]) == 1:
-            copy_count = min(member_count, NEW_DATABASE_COPIES)
-            say("The database has one copy. To add more, run these two commands:")
-            say(format_command("database set-replication-factor", name, copy_count, url=url))
-            say(format_command("cluster spread", url=url))
+    left_out = result.get("LeftOut") or []
+    if (order.replication_factor or 0) > result.get("ReplicationFactor", math.inf):
+        left_out.append(f"{order.replication_factor} copies, because the cluster has too few nodes")
+    elif order.allow_partial:
+        left_out = [what for what in left_out if not what.endswith(ONLY_ON_SERVERS)]
+    if left_out:
+        end(exit_codes.PARTLY_DONE, "\n  ".join(["left out:", *left_out]))
 
 
 def _report_tasks(tasks: list[dict[str, Any]]) -> None:
@@ -134,11 +164,9 @@ def _points(backups: str, url: str | None) -> list[RestorePoint]:
     """List the restore points in a place for backups, newest first. If it names one file, return only that point."""
     if is_part(backups):
         raise only_one_shard(backups)
-    if file := backup_file(backups):
-        beside = _points(backups.removesuffix(file.name) or ".", url)
-        if not (named := [each for each in beside if each.file_name.endswith(f"/{file.name}")]):
-            raise BackupDoesNotExist(f"there is no file {backups}")
-        return [min(named, key=lambda each: len(each.location))]
+    if backup_file(backups):
+        path = backups if "/" in backups else f"./{backups}"
+        return [choose_named(lambda folder: _points(folder, url), path)]
     if url is None:
         return restore_points(destination_at(backups))
     place = place_of(backups)
@@ -171,30 +199,46 @@ def _list(points: list[RestorePoint], as_json: bool) -> None:
     if as_json:
         print_json(backups=points)
         return
+    has_namesakes = len({(point.database_name, point.lineage) for point in points}) > len(
+        {point.database_name for point in points}
+    )
     for point in reversed(points):
         documents = "" if point.documents is None else f"{point.documents:,} documents"
         show(f"{_shown(point.date_time)}  {point.database_name}  {documents:>21}  {point.file_name}")
+        if has_namesakes and point.lineage:
+            show(f"  lineage: {point.lineage}")
         if point.error:
             show(f"  cannot be restored: {point.error}")
         if point.doubt:
             show(f"  in doubt: {point.doubt}")
 
 
-def _to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:
+def to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:
     from pynori.embed.restores import restore_folder
 
     with using(directory), ending_on_errors():
         return restore_folder(order, directory)
 
 
-def _to_server(url: str, name: str, order: RestoreOrder) -> dict[str, Any]:
-    place = place_of(str(order.backups))
-    body: dict[str, Any] = {
-        "DatabaseName": name, "LastFileNameToRestore": order.last_file, "DisableOngoingTasks": order.disable_tasks,
-        "SkipIndexes": order.skip_indexes, "InTheClear": order.in_the_clear, "StartOngoingTasks": order.start_tasks,
+def request_body(name: str, order: RestoreOrder) -> dict[str, Any]:
+    """Return the options of a restore as a server takes them, without the place of the backups."""
+    return {
+        "DatabaseName": name,
+        "LastFileNameToRestore": order.last_file,
+        "DisableOngoingTasks": order.disable_tasks,
+        "StartOngoingTasks": order.start_tasks,
+        "SkipIndexes": order.skip_indexes,
+        "InTheClear": order.in_the_clear,
         "EncryptionKey": order.key and order.key.text(),
         "BackupEncryptionSettings": {"Key": order.backup_key and order.backup_key.text()},
-    }  # fmt: skip
+        "ReplicationFactor": order.replication_factor,
+        "Consistency": order.consistency,
+    }
+
+
+def _to_server(url: str, name: str, order: RestoreOrder) -> dict[str, Any]:
+    place = place_of(str(order.backups))
+    body = request_body(name, order)
     body |= {"Type": "Local", "BackupLocation": place} if isinstance(place, str) else {"Type": "S3", "Settings": place}
     with server_at(url) as client:
         started = client.call("POST", "/admin/restore/database", body)

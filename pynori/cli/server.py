@@ -82,15 +82,18 @@ def server_url() -> str | None:
 
 
 @contextmanager
-def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpClient]:
-    """A client of the server at `url`. A request that fails ends the program with the exit code for its reason."""
+def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS, token: str | None = None) -> Iterator[HttpClient]:
+    """A client of the server at `url`. A request that fails ends the program with the exit code for its reason.
+
+    A `token` replaces the token or the certificate of the running subcommand.
+    """
     if (context := click.get_current_context(silent=True)) is not None:
         context.meta.setdefault(_SERVER_URL, url)
     try:
         with HttpClient(url, timeout_ms) as client:
             _refuse_path(url)
             if client.is_secure:
-                client.tls = _client_tls(url)
+                client.tls = _client_tls(url, token)
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
@@ -121,8 +124,8 @@ def _refuse_path(url: str) -> None:
         )
 
 
-def _client_tls(url: str) -> ClientTls:
-    options = Options(**tls_keywords())
+def _client_tls(url: str, token: str | None) -> ClientTls:
+    options = Options(authority=tls_keywords().get("authority"), token=token) if token else Options(**tls_keywords())
     address = Address.parse(with_scheme(url))
     try:
         named = token_address()

@@ -156,14 +156,6 @@ class ServerBackend(Backend):
         call = Call("GET", with_query("/databases", name=self.name))
         return is_secure(self.server_url()) and bool(self.router.send(call)[0].json()["IsEncrypted"])
 
-    def record(self) -> dict[str, Any]:
-        """Return the database record. On a secured server, this needs administrator rights."""
-        return dict(self._send("GET", "/admin/record").json())
-
-    def detailed_statistics(self) -> dict[str, Any]:
-        """Return the server's statistics of the database, with the counts of identities and compare-exchange values."""
-        return dict(self._send("GET", "/stats/detailed").json())
-
     # ---- reads
 
     def _call_for_query(self, query: Query, tells_stamp: bool = False) -> Call:
@@ -330,16 +322,6 @@ class ServerBackend(Backend):
             call = Call("POST", path, msgspec.json.encode({"Position": position}), wait_ms)
         reply, _ = self.router.send(call)
         return msgspec.json.decode(reply.body, type=ChangePage)
-
-    def parcel_after(self, etag: int) -> bytes:
-        return self._send("GET", "/admin/items", after=etag).body
-
-    def parcel_of_shards(self, position: str) -> bytes:
-        """Return the items of a sharded database after the position in an earlier parcel."""
-        return self._send("GET", "/admin/items", position=position).body
-
-    def parcel_of_chunks(self, names: bytes) -> bytes:
-        return self._send("POST", "/admin/items/chunks", names).body
 
     def indexes(self) -> list[dict[str, Any]]:
         return list(self._send("GET", "/indexes", pageSize=2 * limits.INDEXES_MAX).json()["Results"])
@@ -519,9 +501,6 @@ class ServerBackend(Backend):
         shards = self.router.shards
         generate = partial(self.new_ids, prefix)
         return generate(count) if shards is None else shards.take_ids_of_one(generate, count)
-
-    def put_parcel(self, parcel: bytes) -> None:
-        self._change("POST", "/admin/items", parcel)
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
         self._change("PUT", "/admin/indexes", msgspec.json.encode({"Indexes": definitions}))

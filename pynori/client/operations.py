@@ -26,7 +26,7 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.documents.restore_points import RestorePoint, choose_for_program
+from pynori.documents.restore_points import RestorePoint, choose_named
 from pynori.documents.wire import MSGPACK, ExpiryResult, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
@@ -323,9 +323,12 @@ def restore_on_server(backups: str, url: str, options: Options) -> None:
     def post(path: str, body: dict[str, Any]) -> Reply:
         return _checked(node.send(Call("POST", path, msgspec.json.encode(body)), options.timeout_ms))
 
+    def list_points(folder: str) -> list[RestorePoint]:
+        points = post("/admin/restore/points?type=Local", {"FolderPath": folder}).json()["List"]
+        return msgspec.convert(points, list[RestorePoint])
+
     try:
-        points = post("/admin/restore/points?type=Local", {"FolderPath": backups}).json()["List"]
-        point = choose_for_program(msgspec.convert(points, list[RestorePoint]), backups)
+        point = choose_named(list_points, backups)
         order = {
             "DatabaseName": name, "Type": "Local", "BackupLocation": point.location,
             "LastFileNameToRestore": point.file_name, "EncryptionKey": key and key.text(),

@@ -16,7 +16,7 @@ import hashlib
 import struct
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
-from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 from typing import IO, NamedTuple, Protocol
 
 from pynori_core.bulk import read_content_chunk
@@ -107,7 +107,6 @@ class Contents:
     def __init__(self, database: ContentDatabase) -> None:
         self.database = database
         self._held = Counter[bytes]()
-        self._expected = ExitStack()  # has the hold of `expect`
         self._pauses = 0
         self._is_swept_here = True
         self._swept_etags: deque[int] | None = None  # the last etags at recent sweeps, if other instances share them
@@ -147,11 +146,6 @@ class Contents:
             yield
         finally:
             self._held -= digests
-
-    def expect(self, contents: Iterable[Content]) -> None:
-        """Hold these contents until the next call, for a copy that sends them in requests of their own."""
-        self._expected.close()
-        self._expected.enter_context(self.held(contents))
 
     @asynccontextmanager
     async def unswept(self) -> AsyncIterator[None]:

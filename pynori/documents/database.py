@@ -53,6 +53,7 @@ from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
+from pynori.documents.numbers import RESTORED_POSITION, unique_id_tag
 from pynori.documents.other_shards import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.output_routes import OutputRoutes
 from pynori.documents.precedence import PrecedenceQueue
@@ -147,6 +148,9 @@ class Database:
         # result that has to be streamed.
         self.bounded = DocumentReader(store, size_bytes_max=limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
         self._writer = writer or DocumentWriter(store)
+        self.is_restored = False
+        if store.position(RESTORED_POSITION):
+            self.mark_restored()
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
         self.claim_windows: LruCache[bytes, Window] = LruCache(WINDOWS_SIZE_BYTES)
@@ -640,6 +644,11 @@ class Database:
     def limit_time(self, margin_ms: int | None) -> None:
         """Date no write later than the clock's current time plus `margin_ms`, which may be negative. None: no limit."""
         self._writer.limit_time(margin_ms)
+
+    def mark_restored(self) -> None:
+        """End generated ids with a tag of this instance, so that they differ from those of lost documents."""
+        self.is_restored = True
+        self.end_ids_with(unique_id_tag(self.node_tag, self._store.database_id))
 
     @with_our_errors
     def end_ids_with(self, tag: str) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import lru_cache
+from string import ascii_uppercase
 from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
@@ -20,6 +21,8 @@ from pynori.letters import count_capitals, to_lower
 
 ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the highest number handed out.
 POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.
+# This position is 1 in a restored database. Its original may have given out any number since the backup.
+RESTORED_POSITION = "restored"
 NEAR_TRIES = 1_000  # After this many taken numbers, the search doubles its window at each step.
 LOADED_AT_ONCE_MAX = 128  # Up to this many ids, loading them all is faster than a search by prefixes.
 MEASURED_BLOCK_SIZE_MIN = 100  # A smaller block is loaded, whatever the lengths of the ids with its prefix.
@@ -52,6 +55,11 @@ class DividedDocuments(ABC):
 def id_prefix(collection: str) -> str:
     """The beginning of ids in a collection, as clients make them: people/ for People, OrderLines/ for OrderLines."""
     return (collection if count_capitals(collection) > 1 else to_lower(collection)) + "/"
+
+
+def unique_id_tag(node_tag: str, random_id: bytes) -> str:
+    """Return the end of the ids of an instance that cannot know which numbers were used with its node's tag."""
+    return node_tag[0] + "".join(ascii_uppercase[byte % 26] for byte in random_id[:3])
 
 
 def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int = 1) -> int:

@@ -13,11 +13,10 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import Database
-from pynori.documents.numbers import ID_PREFIX, id_prefix
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, id_prefix
 from pynori.documents.revisions import members_of
-from pynori.documents.transfer import given_numbers
 from pynori.dumps.options import DumpOptions
-from pynori.limits import ID_SIZE_BYTES_MAX
+from pynori.limits import COLLECTION_NAME_SIZE_MAX, ID_SIZE_BYTES_MAX
 from pynori.text.filters import lower
 
 
@@ -41,13 +40,14 @@ def range_documents(
     tags = {id_prefix(name)[:-1] for name in names if options.has_collection(name)}
     neighbours = database.neighbours
     found = {}
-    for tag, number in sorted(given_numbers(database.store, collections).items()):
+    for tag in sorted(tags):
         id = ID_PREFIX + tag
-        if tag not in tags or len(id.encode()) > ID_SIZE_BYTES_MAX:
+        if len(id.encode()) > ID_SIZE_BYTES_MAX or len((POSITION_PREFIX + tag).encode()) > COLLECTION_NAME_SIZE_MAX:
             continue
         if neighbours is not None and not neighbours.holds(id):
             continue
         stored = snapshot.get(id)
+        number = database.store.position(POSITION_PREFIX + tag)
         if number > (0 if stored is None else highest_number(stored.json)):
             found[lower(id)] = msgspec.json.encode({"Max": number, "@metadata": {"@collection": "@hilo", "@id": id}})
         elif stored is not None and options.collections:

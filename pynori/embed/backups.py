@@ -20,11 +20,12 @@ from pynori.backup.chains import newest_summary
 from pynori.backup.destinations import Bucket, Folder
 from pynori.backup.files import Summary
 from pynori.backup.order import BackupOrder
-from pynori.backup.source import Moment, Source
+from pynori.backup.source import Moment, Origin, Source
 from pynori.backup.writing import Backup
 from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
@@ -59,7 +60,7 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
     order = msgspec.json.decode(asked, type=BackupOrder)
     destination = Folder(order.place) if isinstance(order.place, str) else Bucket(order.place)
     with ExitStack() as stack:
-        if (data := data_directory_of(directory)) is None:
+        if (data := data_directory_of(directory)) is None or order.without_state:
             source = _FolderSource(held, directory, key)
         else:
             if isinstance(destination, Folder):
@@ -143,4 +144,5 @@ class _StoppedSource(_FolderSource):
             yield Moment(
                 snapshot, SystemClock().now(), record, identities,
                 state.scan(VALUES, f"{group}/"), state.index, self._tables["cluster_transactions"].get(group, 0),
+                Origin(group=group, copy_count=Topology.of_record(self._record).replication_factor),
             )  # fmt: skip

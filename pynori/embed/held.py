@@ -117,6 +117,7 @@ class Held(Backend):
         self._reader = DocumentReader(store)
         self._writer = DocumentWriter(store)
         self._ids = NewIds(store, self._commit)
+        self._writer.end_ids_with(self._ids.id_tag.encode())
         self._process_id = os.getpid()
         # Guards _snapshots, _closing and _sleepers. It is reentrant because a signal handler may write.
         self._lock = threading.RLock()
@@ -377,16 +378,6 @@ class Held(Backend):
             raise
         return own
 
-    def parcel_after(self, etag: int) -> bytes:
-        from pynori.documents.transfer import parcel_after
-
-        return parcel_after(self.store, etag)
-
-    def parcel_of_chunks(self, names: bytes) -> bytes:
-        from pynori.documents.transfer import parcel_of_chunks
-
-        return parcel_of_chunks(self.store, names)
-
     # ---- writes
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
@@ -497,14 +488,6 @@ class Held(Backend):
         """React to a commit that may have deleted documents."""
         self._wake()
         self.purger.note_commit()
-
-    @with_our_errors
-    def put_parcel(self, parcel: bytes) -> None:
-        from pynori.documents.transfer import batch_of
-
-        self._ids.give_back()
-        self._writer.execute_frame(batch_of(self.store, parcel))
-        self._wake()
 
     def _after_commit(self, sleeper: Callable[[], object]) -> None:
         """Register a function to be called once, after the next commit."""

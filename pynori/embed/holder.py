@@ -49,8 +49,8 @@ from pynori.security.keys import check_value
 # `Guest`. COUNTED, below, has the calls that must not be applied twice.
 T = TypeVar("T")
 OF_BACKEND = frozenset((
-    "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
-    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
+    "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids",
+    "put_indexes", "read", "statistics", "back_up",
     "release_moment", "end_precedence", "suspected_duplicates", "last_purged_etag",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((

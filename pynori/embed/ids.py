@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from pynori_core.documents import Batch, DocumentReader, DocumentStore, LoadedDocuments
 
 from pynori import limits
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, are_free, free_from
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, RESTORED_POSITION, are_free, free_from, unique_id_tag
 from pynori.embed.store import NODE_TAG
 from pynori.errors import with_our_errors
 from pynori.letters import to_lower
@@ -31,6 +31,8 @@ class NewIds:
     def __init__(self, store: DocumentStore, commit: Callable[[Batch], object]) -> None:
         self._store = store
         self._commit = commit
+        # The end of each id.
+        self.id_tag = unique_id_tag(NODE_TAG, store.database_id) if store.position(RESTORED_POSITION) else NODE_TAG
         self._reader = DocumentReader(store)
         self._lock = threading.Lock()
         self._ranges: dict[str, tuple[int, int]] = {}  # by lower-case tag: the last given and reserved numbers
@@ -52,10 +54,10 @@ class NewIds:
         with self._lock:
             last_used, last_reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
             first = last_used + 1
-            ids = _ids_from(prefix, first, count)
+            ids = self._ids_from(prefix, first, count)
             if count == 1 or not are_free(self, ids):
-                first = free_from(self, prefix, f"-{NODE_TAG}", first, count)
-                ids = ids if first == last_used + 1 else _ids_from(prefix, first, count)
+                first = free_from(self, prefix, f"-{self.id_tag}", first, count)
+                ids = ids if first == last_used + 1 else self._ids_from(prefix, first, count)
             last_used = first + count - 1
             if last_used > last_reserved:
                 # The ranges grow with the numbers, so that a busy prefix seldom needs a write.
@@ -92,6 +94,5 @@ class NewIds:
             batch.set_position(POSITION_PREFIX + tag, number)
         self._commit(batch)
 
-
-def _ids_from(prefix: str, first: int, count: int) -> list[str]:
-    return [f"{prefix}{number}-{NODE_TAG}" for number in range(first, first + count)]
+    def _ids_from(self, prefix: str, first: int, count: int) -> list[str]:
+        return [f"{prefix}{number}-{self.id_tag}" for number in range(first, first + count)]

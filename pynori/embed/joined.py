@@ -78,7 +78,7 @@ Effect = Literal["read", "write", "release"]
 _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, except for reads
     "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
-    "expire": "write", "put_indexes": "write", "put_parcel": "write", "reset_index": "write",
+    "expire": "write", "put_indexes": "write", "reset_index": "write",
     "change_matching": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
@@ -616,17 +616,8 @@ class Joined(Backend):
     def count(self) -> int:
         return self._call(int, "count")
 
-    def parcel_after(self, etag: int) -> bytes:
-        return self._call(bytes, "parcel_after", etag)
-
-    def parcel_of_chunks(self, names: bytes) -> bytes:
-        return self._call(bytes, "parcel_of_chunks", names)
-
     def back_up(self, order: bytes) -> str:
         return self._call(str, "back_up", order, more_ms=limits.BACKUP_BY_HOLDER_MS_MAX)
-
-    def put_parcel(self, parcel: bytes) -> None:
-        self._call(type(None), "put_parcel", parcel)
 
     def indexes(self) -> list[dict[str, Any]]:
         return self._call(list[dict[str, Any]], "indexes")

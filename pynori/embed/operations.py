@@ -13,7 +13,6 @@ from __future__ import annotations
 import math
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -316,17 +315,18 @@ def _is_alike(first: list[float], second: list[float]) -> bool:
     return product > limits.EMBEDDING_PROBE_SIMILARITY * math.hypot(*first) * math.hypot(*second)
 
 
-def restore_in_folder(backups: str, target: str, options: Options) -> None:
+def restore_in_folder(backups: str, target: str, options: Options, allow_partial: bool) -> None:
     """Restore the newest backup in `backups` to the new folder `target`. `pynori.restore` describes the arguments."""
     from pynori.backup.chains import restore_points
     from pynori.backup.destinations import destination_at
     from pynori.backup.order import RestoreOrder
-    from pynori.documents.restore_points import choose_for_program
+    from pynori.documents.restore_points import choose_named
     from pynori.embed.restores import restore_folder
 
     if "://" in target:
         raise InvalidArgument(f"the target must be a folder or an http(s) URL, got '{target}'")
-    point = choose_for_program(restore_points(destination_at(backups)), backups)
-    order = RestoreOrder(destination_at(point.location), point.file_name, options.database_key)
-    if left_out := restore_folder(order, Path(target).expanduser()).get("LeftOut"):
-        warnings.warn(f"the restore left out {'; '.join(left_out)}", stacklevel=3)
+    point = choose_named(lambda folder: restore_points(destination_at(folder)), backups)
+    order = RestoreOrder(
+        destination_at(point.location), point.file_name, options.database_key, allow_partial=allow_partial
+    )
+    restore_folder(order, Path(target).expanduser())

@@ -2,7 +2,7 @@
 
 The database is built in a hidden folder beside the target and then renamed, so it appears complete or not at all.
 Pynori's backups are restored by `pynori/backup/restoring.py`. RavenDB's are imported as dumps. What only a server can
-store, such as identities and compare-exchange values, is left out and listed in the result.
+store, such as identities and compare-exchange values, is left out only on request, and listed in the result.
 """
 
 from __future__ import annotations
@@ -20,16 +20,19 @@ from pynori_core.tools import restore_records
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile
-from pynori.backup.order import RestoreOrder
-from pynori.backup.restoring import Restoration
+from pynori.backup.order import ONLY_ON_SERVERS, RestoreOrder
+from pynori.backup.restoring import Restoration, mark_restored
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
-from pynori.cluster.model.records import DEFAULTS
+from pynori.cluster.model import strong
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX
+from pynori.cluster.model.records import DEFAULTS, OWN_ID_TAGS
 from pynori.documents.database import REPLICATION_POSITION
 from pynori.documents.horizons import POSITIONS, positions_under
 from pynori.dumps.catalog import is_set
 from pynori.embed.definitions import save_configuration, save_definitions
-from pynori.embed.store import INDEXES, data_directory_of, make_store
-from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
+from pynori.embed.merged_shards import merge_shards
+from pynori.embed.store import INDEXES, data_directory_of, make_store, open_store
+from pynori.errors import AlreadyExists, InvalidArgument, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import resolve
@@ -38,44 +41,54 @@ from pynori.runtime.net.local_sockets import FileLock
 
 # The fields of a record that are not reported as left out, because a folder stores them in its own files or does not
 # need them.
-_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", RECORD_FIELD, *CONFIGURATIONS)
+_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", OWN_ID_TAGS, RECORD_FIELD, *CONFIGURATIONS)
 
 
-@with_our_errors
-def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
-    """Restore a backup to `directory`, which must be missing or empty. Raises PynoriError or OSError.
-
-    The result has the form of a server's, and its `LeftOut` lists what a folder cannot store.
-    """
+def check_target(order: RestoreOrder, directory: Path) -> None:
+    """Raise an error unless a restore can make a database at `directory`, which must be missing or empty."""
     directory = resolve(directory)
     if filesystem.exists(directory) and (
         not filesystem.is_dir(directory) or set(os.listdir(directory)) - {_FINDER_FILE}
     ):
-        raise AlreadyExists(f"{directory} already exists. Restore to a new folder.")
+        raise AlreadyExists(f"{directory} already exists. Name a new folder.")
     if directory.is_mount():
-        raise InvalidArgument(f"{directory} is a mount point. Restore to a folder inside it.")
+        raise InvalidArgument(f"{directory} is a mount point. Name a folder inside it.")
     if data_directory_of(directory) is not None:
-        raise InvalidArgument(f"{directory} is in a server's data directory. Start the server and restore to its URL.")
+        raise InvalidArgument(f"{directory} is in a server's data directory. Start the server and name its URL.")
+    if (order.replication_factor or 1) > 1:
+        raise InvalidArgument("a folder is one copy, so it takes no replication factor")
+
+
+@with_our_errors
+def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
+    """Restore a backup to `directory`. Raises PynoriError or OSError.
+
+    The result has the form of a server's, and its `LeftOut` lists what a folder cannot store.
+    """
+    check_target(order, directory)
+    directory = resolve(directory)
     files = files_to_restore(order.backups, order.last_file)
     if files[0].is_ravendb:
         return _import(order, files, directory)
     restoration = Restoration(order, files)
-    if restoration.summary.parts:
-        raise NotSupportedInSharding(
-            f"'{restoration.summary.database}' was sharded, and a folder cannot be. Restore it to the URL of a server."
-        )
+    lost_data = _lost_data(order, restoration.counts[Piece.IDENTITIES], _count_values(restoration))
     record = restoration.record
     with _building(directory) as hidden:
         with closing(make_store(hidden, restoration.key)) as store:
-            restoration.fill(store, hidden / INDEXES)
-            _forget_replicas(store)
+            if restoration.summary.parts:
+                merge_shards(order, restoration.summary, store, hidden.with_name(f"{hidden.name}.shard"))
+            else:
+                restoration.fill(store, hidden / INDEXES)
+                _forget_replicas(store)
+            if restoration.needs_own_id_tag or record.get(OWN_ID_TAGS):
+                mark_restored(store)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
         if not isinstance(record.get("SchemaValidation"), dict):  # versions up to 0.2.0 stored any value
             record = {**record, "SchemaValidation": None}
         fields = (*CONFIGURATIONS, RECORD_FIELD)
         if configured := {field: record[field] for field in fields if is_set(field, record.get(field))}:
             save_configuration(hidden, configured, restoration.key)
-    return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
+    return {**restoration.result(), "LeftOut": [*lost_data, *_lost_definitions(restoration)]}
 
 
 _FINDER_FILE = ".DS_Store"  # macOS puts it into a folder that a user takes for empty.
@@ -100,6 +113,9 @@ def _import(order: RestoreOrder, files: list[BackupFile], directory: Path) -> di
         for path, options in imports.items():
             with order.backups.read(path) as file:
                 import_into_folder(hidden, file, options, result, order.key)
+        _lost_data(order, *(result.counts[kind].errored_count for kind in ("Identities", "CompareExchange")))
+        with closing(open_store(hidden, False, order.key)) as store:
+            mark_restored(store)
     return result.to_json()
 
 
@@ -127,10 +143,27 @@ def _building(directory: Path) -> Iterator[Path]:
         lock.close()
 
 
-def _left_out(restoration: Restoration) -> Iterator[str]:
-    for piece, what in ((Piece.IDENTITIES, "identities"), (Piece.VALUES, "compare-exchange values")):
-        if count := restoration.counts[piece]:
-            yield f"{what} ({count:,}), which only a server has"
+def _count_values(restoration: Restoration) -> int:
+    """Return the number of compare-exchange values, without the guards that a cluster keeps for its transactions."""
+    keys = (key for block in restoration.entries(Piece.VALUES) for key, _ in block)
+    return sum(not key.startswith(GUARD_PREFIX.encode()) for key in keys)
+
+
+def _lost_data(order: RestoreOrder, identity_count: int, value_count: int) -> list[str]:
+    """Describe the data that a folder cannot store. Raise InvalidArgument if the order does not allow for that."""
+    counts = {"identities": identity_count, "compare-exchange values": value_count}
+    lost = [f"{what} ({count:,})" for what, count in counts.items() if count]
+    if lost and not order.allow_partial:
+        raise InvalidArgument(
+            f"the database has {' and '.join(lost)}, which a folder cannot store. Name a server as the target, "
+            "or leave them out with --allow-partial (allow_partial_restore=True)."
+        )
+    return [f"{what}, {ONLY_ON_SERVERS}" for what in lost]
+
+
+def _lost_definitions(restoration: Restoration) -> Iterator[str]:
     for field, value in restoration.record.items():
+        if field == "Settings" and set(value or ()) == {strong.SETTING}:
+            continue  # The single writer of a folder meets either consistency.
         if value and field not in _KEPT and value != DEFAULTS.get(field):
-            yield f"{field} of the database record, which only a server has"
+            yield f"{field} of the database record, {ONLY_ON_SERVERS}"

@@ -32,7 +32,7 @@ from pynori.errors import (
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
-from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.files.folders import OneShardWarning, sync_directory
 from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
@@ -152,4 +152,4 @@ def _keep_to_shard(store: DocumentStore, directory: Path) -> None:
 
     store.hold_only(sharding.bitmap(sharding.union([msgspec.json.decode(note.body)])))
     message = f"'{directory}' is one shard of a sharded database, and has only a part of its documents"
-    warnings.warn(message, stacklevel=1)
+    warnings.warn(message, OneShardWarning, stacklevel=1)

@@ -16,7 +16,6 @@ import struct
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from enum import Enum, auto
-from string import ascii_uppercase
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot, DocumentStore, format_database_id, key_of, parse_vector
@@ -32,6 +31,7 @@ from pynori_core.tools import (
 
 from pynori import limits
 from pynori.documents.database import REPLICATION_POSITION, Database
+from pynori.documents.numbers import unique_id_tag
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.replication import messages
 from pynori.replication.messages import Accepted
@@ -151,8 +151,8 @@ class Lineage:
         Until it is fed, the instance does not know which numbers it has already used with its node's tag.
         """
         database, tag = self._database, self._database.node_tag
-        if self.is_recovering:
-            tag = tag[0] + "".join(ascii_uppercase[byte % 26] for byte in database.store.database_id[:3])
+        if self.is_recovering or database.is_restored:
+            tag = unique_id_tag(tag, database.store.database_id)
         if tag != database.id_tag:
             database.end_ids_with(tag)
 

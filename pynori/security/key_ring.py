@@ -157,7 +157,7 @@ def _read(path: Path, master: Key) -> _Saved:
 
 
 def _unreadable(path: Path, failures: list[WrongKey | Corrupt]) -> WrongKey | Corrupt:
-    rescue = format_command("copy", path.parent / "Databases" / "NAME", "TARGET")
+    rescue = format_command("copy", path.parent / "Databases" / "NAME", "TARGET", "--allow-partial")
     way_out = (
         f"restore {KEYS} from a copy of the data directory. Without such a copy, rescue each database with "
         f"`{rescue}`, adding --key-file if it is encrypted."

@@ -5,7 +5,8 @@ import io
 import json
 import random
 import signal
-from collections.abc import Iterator
+import subprocess
+import sys
 from datetime import timedelta
 from pathlib import Path
 
@@ -14,12 +15,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 import pynori
-from pynori.api.backend import Backend
-from pynori.cli import copy_items, exit_codes
+from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
-from pynori.documents.transfer import Parcel
-from pynori.errors import DuplicateValue
+from pynori.errors import DatabaseDoesNotExist, DuplicateValue
 from pynori.parts.assembly import CONFIGURATIONS
 
 PHOTO = "attachments?id=rows/1-A&name=photo"
@@ -59,6 +58,8 @@ def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
 
 def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     """With versions, times, attachments, indexes and the position of a watch; no id is given again."""
+    run("copy", url, url, code=exit_codes.CONFLICT)
+    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         rows = db.collection("Rows")
         rows.delete(rows.put_many({"n": n} for n in range(5_000))[-1])
@@ -85,33 +86,38 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
         assert client.request("GET", f"/databases/{name}-again/{PHOTO}") == content
 
 
-@pytest.fixture
-def ctrl_c_interrupts() -> Iterator[None]:
-    """Handle SIGINT as at a terminal. A shell's background job inherits that it is ignored."""
-    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
-    yield
-    signal.signal(signal.SIGINT, previous_handler)
+KILLED_COPY = """
+import os, signal, sys
+from pynori.backup import restoring
+from pynori.cli import copy, main
+
+def kill(*arguments):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+def half_of(backups, whole=copy.frames_of):
+    yield next(whole(backups))
+    kill()
+
+if "://" in sys.argv[-1]:
+    copy.frames_of = half_of
+restoring.restore_state = kill
+main.main()
+"""
 
 
-@pytest.mark.usefixtures("ctrl_c_interrupts")
-@pytest.mark.parametrize("interruption", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupted_copy_does_not_look_complete(
-    tmp_path: Path, url: str, monkeypatch: pytest.MonkeyPatch, interruption: signal.Signals
-) -> None:
+@pytest.mark.parametrize("is_served", [False, True])
+def test_a_killed_copy_leaves_no_database(tmp_path: Path, url: str, is_served: bool) -> None:
+    target = f"{url}-copy" if is_served else str(tmp_path / "copy")
     with pynori.open(tmp_path / "db") as db:
-        db.collection("Rows").put_many({"n": n} for n in range(3))
-        read_parcels = copy_items._read_parcels
-
-        def interrupt_after_one_parcel(source: Backend) -> Iterator[Parcel]:
-            yield next(read_parcels(source))
-            db.collection("Rows").put({"n": 3})
-            signal.raise_signal(interruption)
-
-        monkeypatch.setattr(copy_items, "_read_parcels", interrupt_after_one_parcel)
-        first = run("copy", db.directory, url, code=exit_codes.INTERRUPTED).output
-    assert f"{url} is incomplete" in first and "delete it, and copy again" in first
-    second = run("copy", tmp_path / "db", url, code=exit_codes.CONFLICT).output
-    assert "nothing was copied. Documents: 4 in the source, 3 in the target." in second
+        db.collection("Rows", unique=["n"]).put_many({"n": n} for n in range(300))
+        killed = subprocess.run([sys.executable, "-c", KILLED_COPY, "copy", tmp_path / "db", target])
+        assert killed.returncode == -signal.SIGKILL
+        with pytest.raises(DatabaseDoesNotExist):
+            pynori.open(target, create=False)
+        run("copy", tmp_path / "db", target)
+    with pynori.open(target) as db, pytest.raises(DuplicateValue):
+        assert len(db.collection("Rows")) == 300
+        db.collection("Rows").put({"n": 7})
 
 
 def configurations_of(place: Path | str) -> dict[str, object]:
@@ -121,6 +127,7 @@ def configurations_of(place: Path | str) -> dict[str, object]:
 
 def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> None:
     """Every configuration goes to a server and back, and copying adds no revision."""
+    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         users = db.collection("Users", unique=["name"])
         users.keep_revisions(5)
@@ -135,8 +142,7 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
     configurations = configurations_of(tmp_path / "db")
     assert None not in configurations.values()
     for source, target in ((tmp_path / "db", url), (url, tmp_path / "back")):
-        output = run("copy", source, target).output
-        assert "Configuration copied: revisions" in output and "not copied" not in output.lower()
+        run("copy", source, target)
         assert configurations_of(target) == configurations
     for place in (tmp_path / "back", url):
         with pynori.open(place) as db:
@@ -149,24 +155,21 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
             assert users.get("users/bob") is None
 
 
-def test_a_copy_says_what_it_leaves_out(tmp_path: Path, url: str) -> None:
-    """A configuration of the target stays, and the others are still copied."""
+def test_a_copy_has_values_and_identities_or_is_refused(tmp_path: Path, url: str) -> None:
     server, _, name = url.rpartition("/")
+    run("subscription", "create", url, "all", "from Rows", "--allow-empty")
     with HttpClient(server) as client:
         client.call("PUT", f"/databases/{name}/cmpxchg?key=lock&index=0", {"Object": 1})
-    run("subscription", "create", url, "all", "from Rows")
-    with pynori.open(url) as db:
-        db.collection("Rows").keep_revisions(5)
-        db.collection("Rows").put({"n": 1}, ttl=timedelta(hours=1))
-    with pynori.open(tmp_path / "db") as db:
-        db.backend.operations.configure("Expiration", {"Disabled": True})
-    own = configurations_of(tmp_path / "db")["Expiration"]
-    assert run("copy", url, tmp_path / "db").output.splitlines()[1:] == [
-        "Configuration copied: revisions.",
-        "Configuration not copied (expiration): the target keeps its own, which is different",
-        "Not copied: compare-exchange values, subscriptions.",
-    ]
-    assert configurations_of(tmp_path / "db")["Expiration"] == own
+        client.call("POST", f"/databases/{name}/identity/seed?name=invoices&value=41")
+        run("copy", url, f"{url}-copy")
+        assert client.get_json(f"/databases/{name}-copy/debug/identities") == {"invoices|": 41}
+        assert not client.call("PUT", f"/databases/{name}-copy/cmpxchg?key=lock&index=0", {"Object": 2})["Successful"]
+    refusal = run("copy", url, tmp_path / "db", code=exit_codes.FAILED).output
+    assert "identities (1) and compare-exchange values (1)" in refusal and "--allow-partial" in refusal
+    assert not list(tmp_path.iterdir())
+    run("copy", url, tmp_path / "db", "--allow-partial")
+    for place in (tmp_path / "db", f"{url}-copy"):
+        assert "all" in run("subscription", "list", place).stdout
 
 
 def test_an_import_into_a_missing_database_suggests_create(tmp_path: Path, url: str) -> None:

@@ -38,6 +38,12 @@ async def restore(api, folder: Path, name: str, status: str = "Completed", **fie
     return state["Result"]
 
 
+async def refusal(api, folder: Path, name: str, status: int, **fields: Any) -> str:
+    """Return the message with which the request for a restore is refused."""
+    body = {"DatabaseName": name, "BackupLocation": str(folder), **fields}
+    return (await api.json("POST", "/admin/restore/database", body, status))["Message"]
+
+
 async def put(api, id: str, name: str = "db", **fields: Any) -> None:
     await api.json("PUT", f"/databases/{name}/docs?id={id}", fields | USERS, 201)
 
@@ -85,7 +91,7 @@ async def ages(api, name: str, where: str = "Age >= 0") -> list[int]:
 
 async def content(api, name: str) -> dict[str, Any]:
     opened, state = api.server.databases.find(name), api.server.state
-    own = ("DatabaseName", "Topology", "Etag", "RestoredAtIndex", "Encrypted")
+    own = ("DatabaseName", "Topology", "Etag", "RestoredAtIndex", "HasOwnIdTags", "Encrypted")
     return {
         "items": opened.database.outgoing(0, "", 1 << 20, 1 << 26).frame,
         "export": (await api.call("GET", f"/databases/{name}/export")).body,

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from pynori_core.documents import Batch, add_frame, outgoing
 
 import pynori
 from pynori.backup import names
@@ -75,13 +76,14 @@ def test_an_older_copy_is_noticed_where_times_do_not_tell(tmp_path: Path, is_rep
     with pynori.open(tmp_path / "shop") as shop, pynori.open(tmp_path / "other") as other:
         shop.put("a", {})
         other.put("x", {})
-        parcel = other.backend.parcel_after(0)
+        frame = outgoing(other.backend.store, 0, "", 10, 1 << 20).frame
     shutil.copytree(tmp_path / "shop", tmp_path / "copy")
     write_and_back_up(tmp_path, "b" if is_replicated else "a")
     shutil.rmtree(tmp_path / "shop")
     with pynori.open((tmp_path / "copy").rename(tmp_path / "shop")) as shop:
         if is_replicated:
-            shop.backend.put_parcel(parcel)
+            add_frame(batch := Batch(), frame, "")
+            shop.backend._writer.execute_frame(batch)
     last = write_and_back_up(tmp_path, *("" if is_replicated else "xx"))
     restore_folder(RestoreOrder(Folder(last.parent)), tmp_path / "new")
     with pynori.open(tmp_path / "new") as restored:

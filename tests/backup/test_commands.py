@@ -152,9 +152,10 @@ def test_a_stopped_server_is_backed_up_with_what_the_cluster_keeps(tmp_path: Pat
 
     expected = uvloop.run(before())
     run("backup", tmp_path / "data/Databases/db", tmp_path / "b", "--snapshot")
-    assert "restore to its URL" in run("restore", tmp_path / "b", tmp_path / "data/Databases/x", code=1).stderr
-    said = run("restore", tmp_path / "b", tmp_path / "folder", code=8).stderr
-    assert "identities (1)" in said and "compare-exchange values (3)" in said
+    assert "name its URL" in run("restore", tmp_path / "b", tmp_path / "data/Databases/x", code=1).stderr
+    said = run("restore", tmp_path / "b", tmp_path / "folder", code=1).stderr
+    assert "identities (1) and compare-exchange values (2)" in said and not (tmp_path / "folder").exists()
+    run("restore", tmp_path / "b", tmp_path / "folder", "--allow-partial")
     shutil.rmtree(tmp_path / "data")
     assert uvloop.run(after()) == expected
 

@@ -12,6 +12,7 @@ import pynori
 from pynori.backup import chains as backup_chains
 from pynori.backup.chains import files_to_restore, restore_points
 from pynori.backup.destinations import Folder
+from pynori.errors import InvalidArgument
 from pynori.runtime.time.clock import SystemClock
 from pynori.server.services.backups import source
 from tests.backup.served import restore
@@ -118,9 +119,13 @@ def test_a_backup_without_a_majority_is_in_doubt(tmp_path: Path, monkeypatch: py
         await write(node)
         await back_up(node, id, is_full=False)
         lone, sound = restore_points(Folder(folder))
-        assert "majority" in lone.doubt and len(files_to_restore(Folder(folder))) == 1
+        assert "majority" in lone.doubt
+        with pytest.raises(InvalidArgument, match="in doubt"):
+            files_to_restore(Folder(folder))
+        said = await asyncio.to_thread(command, "restore", folder, tmp_path / "none", code=1)
+        assert lone.file_name in said.stderr and sound.file_name in said.stderr
         assert "in doubt: its node was cut off" in (await asyncio.to_thread(command, "restore", folder)).stdout
-        for name, asked, point in (("default", folder, sound), ("named", lone.file_name, lone)):
+        for name, asked, point in (("sound", sound.file_name, sound), ("named", lone.file_name, lone)):
             said = await asyncio.to_thread(command, "restore", asked, tmp_path / name, code=8)
             assert f"Restoring {point.file_name}" in said.stderr
         await back_up(node, id)
@@ -142,5 +147,8 @@ def test_a_backup_from_the_future_is_in_doubt(tmp_path: Path, monkeypatch: pytes
         ahead = command("backup", shop, tmp_path / "b").stdout.strip()
     assert f"name its file: {ahead}" in command("restore", tmp_path / "b", tmp_path / "none", code=1).stderr
     later = command("backup", shop, tmp_path / "b").stdout.strip()
-    said = command("restore", tmp_path / "b", tmp_path / "again").stderr
-    assert "dated in the future" in said and f"Restoring {later}" in said
+    said = command("restore", tmp_path / "b", tmp_path / "again", code=1).stderr
+    assert "dated in the future" in said and f"not in doubt: {later}" in said
+    with pytest.raises(InvalidArgument, match="dated in the future"):
+        pynori.restore(tmp_path / "b", tmp_path / "again")
+    pynori.restore(later, tmp_path / "again").close()

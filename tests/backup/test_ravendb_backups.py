@@ -11,7 +11,7 @@ import pynori
 from pynori.backup.destinations import Folder
 from pynori.backup.order import RestoreOrder
 from pynori.embed.restores import restore_folder
-from tests.backup.served import restore
+from tests.backup.served import refusal, restore
 from tests.dumps.remote import document, dump_of
 from tests.http.conftest import opened_api
 from tests.published import published, why_skipped
@@ -40,7 +40,7 @@ def test_a_chain_is_imported_in_order_and_damage_is_named(tmp_path: Path) -> Non
             snapshot = full.rename(full.with_suffix(".ravendb-snapshot"))
             assert f"only RavenDB can read {snapshot}" in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
             snapshot.unlink()
-            assert "no full backup" in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
+            assert "no full backup" in await refusal(api, tmp_path, "new", 500)
             assert api.server.databases.names() == ["db", "early", "late"]
 
     uvloop.run(main())

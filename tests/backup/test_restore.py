@@ -14,8 +14,11 @@ from pynori_core.tools import check
 from pynori import limits
 from pynori.backup.restoring import Restoration
 from pynori.config import Settings
+from pynori.errors import WrongKey
+from pynori.security.keys import Key
 from pynori.server.server import Server
-from tests.backup.served import ages, back_up, carry, content, fill, next_backup, put, restore, transact
+from tests.backup.served import ages, back_up, carry, content, fill, next_backup, put, refusal, restore, transact
+from tests.encrypted import KEY
 from tests.http.conftest import opened_api
 
 
@@ -198,17 +201,18 @@ def test_a_refused_restore_creates_and_removes_nothing(tmp_path: Path) -> None:
         async with opened_api(data_dir=tmp_path / "data") as api:
             path = tmp_path / "b" / (await back_up(api, tmp_path / "b")).path
             await back_up(api, tmp_path / "b")
-            assert "existing database" in (await restore(api, path.parent, "DB", "Faulted"))["Message"]
+            sealed = tmp_path / "sealed" / (await back_up(api, tmp_path / "sealed", key=KEY)).folder
+            assert "existing database" in await refusal(api, path.parent, "DB", 409)
             await api.server.databases.delete(["db"], hard=False)
             before = api.server.state.raft_index
             path.write_bytes(path.read_bytes().replace(b"\xb5\x2f\xfd", b"bad", 1))
-            for folder, name, words in (
-                (path.parent, "db", "files of a deleted database"),
-                (path.parent, "../up", "not permitted"),
-                (tmp_path / "nowhere", "new", "no backup files"),
-                (path.parent, "new", f"{path} is damaged"),
-            ):
-                assert words in (await restore(api, folder, name, "Faulted"))["Message"]
+            assert "files of a deleted database" in await refusal(api, path.parent, "db", 409)
+            assert "not permitted" in await refusal(api, path.parent, "../up", 400)
+            assert "no backup files" in await refusal(api, tmp_path / "nowhere", "new", 500)
+            assert f"{path} is damaged" in (await restore(api, path.parent, "new", "Faulted"))["Message"]
+            assert "no key was given" in await refusal(api, sealed, "new", WrongKey.status)
+            wrong_key = {"BackupEncryptionSettings": {"Key": Key.generate().text()}}
+            assert "another key" in await refusal(api, sealed, "new", WrongKey.status, **wrong_key)
             for wrong in ({"Type": "Azure"}, {"DataDirectory": "d"}, {"BackupLocation": 1}, {"EncryptionKey": "short"}):
                 body = {"DatabaseName": "new", "BackupLocation": str(path.parent), **wrong}
                 await api.json("POST", "/admin/restore/database", body, 400)

@@ -1,84 +1,93 @@
-"""`pynori copy` from and into sharded databases."""
-
-import subprocess
-import sys
-
-import pytest
+"""`pynori copy` and `pynori restore` with shards and with several copies."""
 
 import pynori
-from pynori.cli.copy_items import copy_items
-from tests.sharding.databases import Refused
+from pynori.backup.streams import Received
+from tests.backup.test_commands import run
+from tests.sharding.databases import Db
+from tests.sharding.test_backups import back_up
 from tests.sharding.test_indexes import BY_KIND
 from tests.sharding.test_transfer import exported, filled  # noqa: F401  (a fixture)
-from tests.waiting import wait_until
 
 
 def address(db):
     return f"{db.url}/{db.name}"
 
 
-def run(*words):
-    return subprocess.run([sys.executable, "-m", "pynori", *words], capture_output=True, text=True)
+def member_counts(db):
+    """Return the number of members of a database, or of each of its shards."""
+    record = db.server.ask("GET", "/admin/databases", name=db.name)
+    groups = (record.get("Sharding") or {}).get("Shards") or {0: record["Topology"]}
+    return [len(group["Members"]) for group in groups.values()]
 
 
-def test_every_kind_of_item_survives_a_folder_and_other_shards(cluster, filled, tmp_path):  # noqa: F811
+def test_every_kind_of_item_survives_a_folder_and_other_shards(filled, tmp_path):  # noqa: F811
     source = filled[1]
     source.ask("PUT", "/admin/indexes", {"Indexes": [BY_KIND]})
-    with cluster.database(2, 2) as target:
-        for places in ((address(source), tmp_path / "copy"), (tmp_path / "copy", address(target))):
-            result = run("copy", *places)
-            assert result.returncode == 0, result.stderr
+    direct, through_folder = (Db(source.url, f"{source.name}-{name}") for name in ("direct", "folder"))
+    run("copy", address(source), address(direct))
+    run("copy", address(source), tmp_path / "copy", "--allow-partial")
+    run("check", tmp_path / "copy")
+    run("copy", tmp_path / "copy", address(through_folder), "--replication-factor", 1)
+    assert member_counts(direct) == member_counts(source)
+    for target in (direct, through_folder):
         assert exported(target) == exported(source)
         assert target.load("things/5") == source.load("things/5")
         target.query("from index ByKind")
-        assert "already been written to" in run("copy", address(source), address(target)).stderr
-        with pytest.raises(Refused, match="earlier response"):
-            source.ask("GET", "/admin/items", position='[{"a":-1}]')
+        run("database", "delete", target.name, "--url", source.url)
 
 
-def copy_around(source, target, disturb):
-    """Copy, and call `disturb` and change the source after the first few parcels."""
-    source.store({f"things/{n}": {"Serial": n} for n in range(60)})
-    for n in range(20):
-        source.ask("PUT", "/attachments", b"content %d" % n, id=f"things/{n}", name="file")
-    with (
-        pynori.open(address(source), topology_cache=False) as origin,
-        pynori.open(address(target), topology_cache=False) as copy,
+def test_a_source_that_splits_during_its_copy_is_whole(db, tmp_path, monkeypatch):
+    db.store({f"things/{n}": {"Serial": n} for n in range(60)})
+    receive = Received.receive
+
+    def split_first(*arguments):
+        db.reshard("split", shard=0)
+        return receive(*arguments)
+
+    monkeypatch.setattr(Received, "receive", split_first)
+    run("copy", address(db), tmp_path / "copy")
+    with pynori.open(tmp_path / "copy") as copy:
+        assert sorted(thing["Serial"] for thing in copy.collection("Things")) == list(range(60))
+
+
+def test_a_restore_makes_the_copies_that_the_original_had(own_cluster, tmp_path):
+    """The new ids of each copy differ from those that the original has given out since."""
+    for shard_count, factor in ((0, 3), (0, 2), (2, 3)):
+        db = own_cluster.create(shard_count, factor)
+        db.store({f"things/{n}": {"Serial": n} for n in range(20)})
+        file = back_up(db, tmp_path / db.name)
+        again, single = Db(db.url, f"{db.name}-again"), Db(db.url, f"{db.name}-single")
+        assert f"It has {factor} copies" in run("restore", file, address(again)).stderr
+        assert member_counts(again) == [factor] * (shard_count or 1)
+        run("restore", file, address(single), "--replication-factor", 1)
+        assert member_counts(single) == [1] * (shard_count or 1)
+        for node in own_cluster.nodes[: 3 if factor == 3 else 1]:
+            assert len(again.through(node).ask("GET", "/hilo/next", tag="things")["ServerTag"]) == 4
+
+
+def test_a_folder_gets_three_copies_and_the_consistency_that_is_asked_for(own_cluster, tmp_path):
+    with pynori.open(tmp_path / "shop") as shop:
+        shop.collection("Users", unique=["name"]).put({"name": "Ada"})
+    target = Db(own_cluster.nodes[0].url, "Shop")
+    run("copy", tmp_path / "shop", address(target), "--consistency", "strong")
+    assert member_counts(target) == [3]
+    with pynori.open(address(target), consistency="strong", topology_cache=False) as shop:
+        assert shop.collection("Users").put({"name": "Bob"}) == "users/2-A"
+    run("copy", address(target), tmp_path / "back")
+
+
+def test_the_folder_of_one_shard_is_not_taken_for_the_database(own_cluster, tmp_path):
+    own_cluster.create(3).store({f"things/{n}": {} for n in range(20)})
+    for node in own_cluster.nodes:
+        node.kill()
+    folder = next(tmp_path.rglob("Databases/*$*"))
+    output = tmp_path / "part.jsonl"
+    for words in (
+        ("export", "--folder", folder, "-o", output),
+        ("query", folder, "from Things"),
+        ("copy", folder, output),
     ):
-        put_parcel = copy.backend.put_parcel
-        parcels = []
-
-        def put_and_disturb(parcel):
-            put_parcel(parcel)
-            parcels.append(parcel)
-            if len(parcels) == 4:
-                source.save(*({"Type": "DELETE", "Id": f"things/{n}"} for n in range(15, 30)))
-                disturb()
-
-        copy.backend.put_parcel = put_and_disturb
-        copy_items(origin.backend, copy.backend)
-    assert len(parcels) > 4
-    assert exported(target) == exported(source)
-
-
-def test_a_copy_goes_on_when_the_source_splits(db, plain):
-    copy_around(db, plain, lambda: db.reshard("split", shard=0))
-
-
-def test_a_copy_goes_on_when_the_target_splits(cluster, db):
-    with cluster.database(2) as target:
-        copy_around(db, target, lambda: target.reshard("split", shard=0))
-
-
-def test_a_copy_goes_on_when_a_node_dies(own_cluster):
-    source = own_cluster.create(3, 3)
-
-    def kill():
-        def count(tag):
-            return source.ask("GET", "/stats", shardNumber=1, nodeTag=tag)["CountOfDocuments"]
-
-        wait_until(lambda: count("B") == count("C"))
-        own_cluster.nodes[1].kill()
-
-    copy_around(source, own_cluster.create(3, 3), kill)
-    own_cluster.nodes[1].start()
+        assert "one shard" in run(*words, code=1).stderr
+    assert not output.exists()
+    for node in own_cluster.nodes:
+        node.start()

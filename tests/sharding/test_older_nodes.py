@@ -14,10 +14,8 @@ runpy.run_module("pynori", run_name="__main__")
 """
 
 
-def test_copies_and_verifications_name_the_node_to_upgrade(tmp_path):
+def test_verifications_name_the_node_to_upgrade(tmp_path):
     with running_cluster(tmp_path, 1, command=(sys.executable, "-c", AT_LEVEL_4, "serve")) as cluster:
         db = cluster.create(2)
-        with pytest.raises(Refused, match="Upgrade node A"):
-            db.ask("GET", "/admin/items")
         with pytest.raises(Refused, match="Upgrade node A"):
             db.ask("POST", "/admin/etl/verify", {}, configurationName="etl")

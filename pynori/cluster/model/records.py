@@ -74,6 +74,7 @@ NULLABLE = (
 # Only a restore sets these: the node that is restoring the database, and afterwards the raft index at its end.
 RESTORING_ON = "RestoringOnNode"
 RESTORED_AT = "RestoredAtIndex"
+OWN_ID_TAGS = "HasOwnIdTags"  # True after a restore. Generated ids then do not end with the tags of the nodes.
 # The first release stored `Encrypted` and made plain files. So only a record with this field has encrypted ones.
 ENCRYPTED_FILES = "HasEncryptedFiles"
 _LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")

@@ -11,10 +11,9 @@ from collections.abc import Sequence
 
 from pynori_core.documents import Batch, add_frame, parse_vector
 
-from pynori.documents.contents import HASH_SIZE_BYTES, Content
-from pynori.documents.kinds import Flag, Kind
 from pynori.errors import InvalidArgument
 
+_VERSION = 2
 # The structs of ext/pynori_core/documents/item_frames.pxd and change_vector.pxd.
 _FRAME = struct.Struct("<3sBIQ")
 _ITEM = struct.Struct("<IBxHIHHIIQ")
@@ -45,35 +44,11 @@ def id_of_item(item: bytes) -> str:
     return item[start : start + id_size].decode()
 
 
-def select_contents(items: Sequence[bytes], contents: Sequence[Content]) -> Sequence[Content]:
-    """Return those of the contents that the items may need. A revision that lists attachments may need any."""
-    digests = set()
-    for item in items:
-        _, kind, _, flags, _, _, body_size, *_ = _ITEM.unpack_from(item)
-        if kind == Kind.ATTACHMENT:
-            digests.add(item[len(item) - body_size :][:HASH_SIZE_BYTES])
-        elif flags & Flag.HAS_ATTACHMENTS:
-            return contents
-    return [content for content in contents if content.digest in digests]
-
-
 def add_items(batch: Batch, items: Sequence[bytes], is_agreed: bool = False) -> None:
     """Add items to a batch as one frame, either all of them or none. Raises the engine's errors."""
     add_frame(batch, frame_of(items), is_agreed=is_agreed)
 
 
-def frame_of(items: Sequence[bytes], version: int = 2) -> bytes:
+def frame_of(items: Sequence[bytes]) -> bytes:
     joined = b"".join(items)
-    return _FRAME.pack(b"PIF", version, len(items), _FRAME.size + len(joined)) + joined
-
-
-def read_frame(frame: bytes) -> tuple[int, list[bytes]]:
-    """Return the version and the items of a frame that the engine has validated."""
-    _, version, count, _ = _FRAME.unpack_from(frame)
-    items = []
-    offset = _FRAME.size
-    for _ in range(count):
-        size_bytes = _ITEM.unpack_from(frame, offset)[0]
-        items.append(frame[offset : offset + size_bytes])
-        offset += size_bytes
-    return version, items
+    return _FRAME.pack(b"PIF", _VERSION, len(items), _FRAME.size + len(joined)) + joined

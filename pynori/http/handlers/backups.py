@@ -12,21 +12,26 @@ from urllib.parse import quote
 
 import msgspec
 
+from pynori import limits
+from pynori.cluster.commands.backups import LIST_NAME as BACKUPS
 from pynori.cluster.commands.backups import SERVER_WIDE
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.task_definitions import TaskDefinition
+from pynori.cluster.state.backed_up_records import backed_up
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
-from pynori.http.core.response import Response, json_response
+from pynori.http.core.response import PACKED, Response, StreamResponse, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.http.core.stream import read_ahead
 from pynori.http.handlers.databases import record_of
 from pynori.letters import to_lower
 from pynori.replication.relay import relay
 from pynori.runtime.time.clock import wire_time
-from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
+from pynori.security.keys import Key
+from pynori.server.base.bodies import SWITCH, TEXT, TEXTS, duration_ms, typed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import BACKUP, known_task, named
 from pynori.server.tasks.backups import shapes
@@ -46,6 +51,22 @@ async def back_up(request: Request) -> Response:
     is_full, operation_id = not body.get("Incremental"), request.number("operationid", 0)
     run = server.backups.start_once(request.open_database(), configuration, is_full, operation_id, request.caller.id)
     return _operation_response(request, run.operation)
+
+
+async def stream(request: Request) -> Response | StreamResponse:
+    """Return a full backup as a stream, for `pynori copy`. It is encrypted with `Key`, or else like the database."""
+    from pynori.server.services.backups.streaming import stream_backup
+    from pynori.server.transfer.dump_record import WITH_SECRETS
+
+    body = typed(request.json_object(), Key=TEXT, AllowPartial=SWITCH)
+    key = Key(body["Key"], "'Key'") if body.get("Key") else None
+    await request.server.databases.until_made(request.database_name)
+    opened = request.open_database()
+    secret_fields = () if request.may(Permission.OPERATOR) else (*WITH_SECRETS, BACKUPS)
+    if any(map(backed_up(opened.record).get, secret_fields)) and not body.get("AllowPartial"):
+        request.require(Permission.OPERATOR, "a copy with tasks and their passwords, which --allow-partial leaves out")
+    frames = stream_backup(request.server.backups.node, opened, key, secret_fields)
+    return await read_ahead(StreamResponse(frames, PACKED), limits.STREAM_CHUNK_SIZE_BYTES)
 
 
 async def start(request: Request) -> Response:

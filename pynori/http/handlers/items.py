@@ -1,8 +1,7 @@
-"""Routes that only Pynori's own client uses, to read and write a database's stream of items.
+"""Routes that only Pynori's own client uses, to read a database's stream of items.
 
-They serve three purposes: pages of changes for a watch, the versions of documents for a client that has lost the
-response to a write, and *parcels* for `pynori copy`. A parcel is a run of items with their versions, encoded in
-MessagePack.
+They serve two purposes: pages of changes for a watch, and the versions of documents for a client that has lost the
+response to a write.
 """
 
 from __future__ import annotations
@@ -10,19 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-import msgspec
-
 from pynori import limits
-from pynori.documents.contents import HASH_SIZE_BYTES
-from pynori.documents.database import Database
-from pynori.documents.transfer import Parcel, batch_of, contents_of, parcel_after, parcel_of_chunks, read_parcel
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import ChangePage
-from pynori.errors import Conflict, InvalidArgument, LimitExceeded
+from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-
-MESSAGE_PACK = b"application/msgpack"
 
 
 def position_of(request: Request) -> str | None:
@@ -93,44 +85,3 @@ def ids_of(request: Request) -> list[str]:
     if len(ids) > limits.BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the body has more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
     return ids
-
-
-async def get_parcel(request: Request) -> Response:
-    """Return the items after an etag, for a copy of the database."""
-    database, etag = request.open_database().database, request.number("after", 0)
-    database.tombstones.hold_a_while(etag)
-    return Response(200, await asyncio.to_thread(parcel_after, database.store, etag), b"", MESSAGE_PACK)
-
-
-async def get_chunks(request: Request) -> Response:
-    """Return the chunks of attachments that the body names, for a copy of the database."""
-    store = request.open_database().database.store
-    return Response(200, await asyncio.to_thread(parcel_of_chunks, store, request.body), b"", MESSAGE_PACK)
-
-
-async def post_parcel(request: Request) -> Response:
-    """Store items of another database with their versions."""
-    database = request.open_database().database
-    if database.neighbours is not None and (parcel := read_parcel(request.body)).instances:
-        await _store_in_shard(database, parcel)
-    else:
-        await database.apply_batch(await asyncio.to_thread(batch_of, database.store, request.body))
-    return Response(204)
-
-
-async def _store_in_shard(database: Database, parcel: Parcel) -> None:
-    """Store a shard's part of a parcel. Raises Conflict if this instance may lack something that came before it."""
-    if database.id not in parcel.instances:
-        raise Conflict("another instance has received the earlier items of this copy")
-    contents = contents_of(parcel)
-    if parcel.is_announcement:
-        database.contents.expect(contents)
-        return
-    expected = database.contents.held_digests()  # All shards are offered each chunk.
-    parcel.chunks = [chunk for chunk in parcel.chunks if chunk[:HASH_SIZE_BYTES] in expected]
-    with database.contents.held(contents):
-        if await database.contents.missing(contents):
-            raise Conflict("this instance lacks the contents of some attachments of this copy")
-        await database.apply_batch(await asyncio.to_thread(batch_of, database.store, msgspec.msgpack.encode(parcel)))
-    if parcel.frame:
-        database.contents.expect(())

@@ -15,7 +15,7 @@ import msgspec
 
 from pynori.http.core.response import Answer, Response, json_response, settle
 from pynori.http.handlers.items import ids_of
-from pynori.http.sharding import exports, parcels
+from pynori.http.sharding import exports
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules, own
@@ -49,7 +49,6 @@ async def back_up(orchestrator: Orchestrator) -> Answer:
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
-    parcels.register(server)
     calls = server.sharding.calls
     calls.register(exports.CALL, partial(exports.serve_export, server), takes_input=True)
     calls.register("dump", partial(_imported(_DUMPS, "serve_dump"), server), takes_input=True)
@@ -68,10 +67,8 @@ _BACKUP = own(back_up, "any shard")
 RULES: Rules = {
     "POST /admin/backup": _BACKUP,
     "POST /admin/backup/database": _BACKUP,
+    "POST /admin/backup/stream": _BACKUP,
     "POST /admin/backup/test": _BACKUP,
-    "GET /admin/items": own(parcels.get_parcel, "each shard"),
-    "POST /admin/items": own(parcels.post_parcel, "by id"),
-    "POST /admin/items/chunks": own(parcels.get_chunks, "each shard"),
     "POST /admin/periodic-backup": DEFINITION,
     "POST /bulk_insert": ANY_SHARD,
     "POST /docs/versions": own(versions, "by id"),

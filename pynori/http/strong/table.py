@@ -74,6 +74,7 @@ RULES: Final[dict[str, StrongRule]] = {
     "POST /queries": value_reads.read,
     "GET /streams/queries": value_reads.read,
     "POST /streams/queries": value_reads.read,
+    "POST /admin/backup/stream": rules.read_with_state,
     "GET /debug/identities": rules.read_with_state,
     "GET /export": rules.read_with_state,
     "POST /smuggler/export": rules.read_with_state,

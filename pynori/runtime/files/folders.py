@@ -32,6 +32,10 @@ _HEADER_OFFSETS = (0, 65_536)
 _HEADER_SIZE_BYTES = 512
 
 
+class OneShardWarning(UserWarning):
+    """The folder that was opened is one shard of a sharded database."""
+
+
 def read_headers(descriptor: int) -> list[bytes]:
     """Return both copies of a data file's header, without validating them (ext/FORMAT.md)."""
     return [os.pread(descriptor, _HEADER_SIZE_BYTES, offset) for offset in _HEADER_OFFSETS]

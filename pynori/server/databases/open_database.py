@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.records import OWN_ID_TAGS, Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.documents.series.deleted_ranges import DeletedRanges
@@ -195,6 +195,8 @@ class OpenDatabase:
         self._seal_in_memory()
         client = record["Client"] if isinstance(record["Client"], dict) else None  # the first release stored any value
         self.database.id_separator = self._state.client_configuration.id_separator(client)
+        if record.get(OWN_ID_TAGS) and not self.database.is_restored:
+            self.database.mark_restored()
         self._record_problems = []
         for part in self._parts:
             try:

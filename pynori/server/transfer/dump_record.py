@@ -219,7 +219,8 @@ class RecordImport:
     def _put_etl(self, kind_name: str, given: Mapping[str, Any], record: Record) -> None:
         """Add an ETL task. As in RavenDB it is disabled, since the dump's database may still feed the same target."""
         kind = task_type(kind_name)
-        overrides = {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
+        overrides: dict[str, Any] = {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
+        overrides["Owned"] = {}  # What its target already has was written by another task.
         task = named(kind, _without_steering(given) | overrides)
         if any(to_lower(other.name) == to_lower(task["Name"]) for _, other in etl_tasks(record)):
             raise InvalidArgument("the database has an ETL task of this name")

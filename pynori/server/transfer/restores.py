@@ -20,17 +20,17 @@ from pynori_core.documents import DocumentStore
 
 from pynori import limits
 from pynori.backup.cancellable_work import in_own_thread
-from pynori.backup.chains import files_to_restore
+from pynori.backup.chains import files_to_restore, read_summary
 from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile, owner_of
 from pynori.backup.order import RestoreOrder
-from pynori.backup.restoring import Restoration
+from pynori.backup.restoring import Restoration, backup_key_of
 from pynori.backup.source import Origin
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import read_stored
-from pynori.cluster.model.records import Record, check_name, group_id
+from pynori.cluster.model.records import OWN_ID_TAGS, Record, check_name, group_id
 from pynori.cluster.state.backed_up_records import fill_reservation, reservation
 from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
 from pynori.runtime.reporting import log
@@ -41,8 +41,25 @@ from pynori.server.databases.ongoing import check_versions
 from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.server.transfer.restored_copies import add_copies, wanted_copy_count
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 from pynori.server.transfer.sharding.restores import ShardRestore, verify_parts
+
+
+def check_new_name(server: Server, name: str) -> None:
+    """Raise an error unless a restore can make a database of this name."""
+    name = check_name(name)
+    if server.state.records.has(name) or server.state.sharded.get(name):
+        raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
+    server.databases.refuse_kept_files(name)
+
+
+def find_files(order: RestoreOrder) -> list[BackupFile]:
+    """Return the files of a restore, or raise an error if some are missing or the key is wrong. This blocks."""
+    files = files_to_restore(order.backups, order.last_file)
+    if not files[0].is_ravendb:
+        backup_key_of(order, read_summary(order.backups, files[-1].path))
+    return files
 
 
 class Restore:
@@ -60,12 +77,14 @@ class Restore:
         self._loop = asyncio.get_running_loop()
         self._progress_reported_ms = 0.0
         self._tasks: list[RestoredTask] = []
+        self._origin = Origin()
 
-    async def run(self) -> None:
-        """Run the restore, and report its result or its failure through the operation."""
+    async def run(self, files: list[BackupFile]) -> None:
+        """Restore the result of `find_files`, and report the outcome through the operation."""
         try:
             self._check_name()
-            result = await self._restore()
+            self._operation.progress = {"Message": "Verifying the files"}
+            result = await (self._import(files) if files[0].is_ravendb else self._rebuild(files))
         except Exception as error:
             is_known = isinstance(error, PynoriError | EngineError | OSError)
             log.error("restore", f"{self._name} was not restored: {error}", error=None if is_known else error)
@@ -75,14 +94,28 @@ class Restore:
             log.info("restore", f"restored {self._name} from {self._order.backups}", db=self._name)
             for task in self._tasks:
                 (log.warn if task.paused else log.info)("restore", str(task), db=self._name)
+            result = await self._add_copies(result)
             messages = [*result.get("Messages", ()), *map(str, self._tasks)]
             self._operation.complete(result | {"Messages": messages, "Tasks": msgspec.to_builtins(self._tasks)})
 
     def _check_name(self) -> None:
-        name = check_name(self._name)
-        if self._state.records.has(name) or self._state.sharded.get(name):
-            raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
-        self._databases.refuse_kept_files(name)
+        check_new_name(self._server, self._name)
+
+    def _asked_settings(self, record: Record) -> Record:
+        """Return the change of a record that gives it the consistency of the order."""
+        mode = self._order.consistency
+        return {"Settings": strong.with_setting(record.get("Settings"), mode)} if mode else {}
+
+    async def _add_copies(self, result: dict[str, Any]) -> dict[str, Any]:
+        """Add the other copies, and return the result with their number. The database stays if that fails."""
+        count = wanted_copy_count(self._server, self._order.replication_factor, self._origin)
+        self._operation.progress = {"Message": f"Making {count} copies"}
+        try:
+            await add_copies(self._server, self._name, count, self._operation.check_killed)
+        except PynoriError as error:
+            log.error("restore", f"{self._name} lacks some of its {count} copies: {error}", db=self._name)
+            return result | {"LeftOut": [*result.get("LeftOut", ()), f"some of its {count} copies: {error}"]}
+        return result | {"ReplicationFactor": count}
 
     def _check(self) -> None:
         """Raise an error if the restore has to stop. Any thread may call this."""
@@ -94,14 +127,13 @@ class Restore:
         if watch is not None and watch.last is not None and watch.last.refuses:
             raise DiskFull("the disk is too full for a restore")
 
-    async def _restore(self) -> dict[str, Any]:
-        files = await asyncio.to_thread(files_to_restore, self._order.backups, self._order.last_file)
-        self._operation.progress = {"Message": "Verifying the files"}
-        return await (self._import(files) if files[0].is_ravendb else self._rebuild(files))
-
     async def _rebuild(self, files: list[BackupFile]) -> dict[str, Any]:
         """Restore from Pynori's own backup files."""
         restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
+        self._origin = restoration.origin
+        if restoration.needs_own_id_tag:
+            restoration.record[OWN_ID_TAGS] = True
+        restoration.record |= self._asked_settings(restoration.record)
         if restoration.summary.parts:
             return await self._rebuild_shards(restoration)
         async with self._databases.restoring(self._name, self._operation):
@@ -155,7 +187,8 @@ class Restore:
                         await import_dump(self._server, opened, self._operation, file, options, result)
                 folder, _, _ = self._order.backups.address_of(files[0].path).rpartition("/")
                 original_name = owner_of(folder)[0]
-                await self._finish({}, original_name, Origin())
+                asked = self._asked_settings(self._state.records.shared(self._name))
+                await self._finish({OWN_ID_TAGS: True, **asked}, original_name, Origin())
             except BaseException:
                 await opened.close()
                 raise
@@ -215,8 +248,8 @@ class Restore:
     async def _finish(self, restored: Record, original: str, origin: Origin) -> None:
         """Complete the database's record, which ends the reservation, and decide which of its tasks start.
 
-        `restored` is the record from the backup. It is empty for RavenDB's backups, whose import has already filled the
-        record. `original` and `origin` identify the database that was backed up.
+        `restored` is the record from the backup. For RavenDB's backups, it lacks what their import has already put in
+        the record. `original` and `origin` identify the database that was backed up.
         """
         order = self._order
         with_tasks = self._state.records.shared(self._record_name) | restored

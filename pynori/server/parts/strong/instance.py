@@ -15,6 +15,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState, pending_commits
 from pynori.documents import shared_ids
 from pynori.documents.database import Database
+from pynori.documents.numbers import unique_id_tag
 from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
@@ -158,7 +159,8 @@ class StrongInstance(Part, MemberHost):
     @property
     def hilo_tag(self) -> str:
         """The tag with which HiLo ids end, whichever member gives out the range."""
-        return min(self._topology.members, default=self._database.id_tag)
+        tag = min(self._topology.members, default=self._database.id_tag)
+        return unique_id_tag(tag, self._topology.group_id.encode()) if self._database.is_restored else tag
 
     def head(self) -> Head | None:
         """Return the state of the sequence as this node's replica has it, or None if it has none."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -25,7 +25,7 @@ from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.delivery import Delivery
 from pynori.server.services.backups.sharding.whole import ShardedDelivery, ShardedSource
-from pynori.server.services.backups.source import doubt_about, source_of
+from pynori.server.services.backups.source import ServedSource, doubt_about, source_of
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan
 from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses, status_key
@@ -147,16 +147,7 @@ class Run:
 
     async def _make(self, destination: Destination, is_full: bool, last: Made | None) -> Made | None:
         """Write one backup. Raises ShardMoved, and leaves nothing, if a resharding replaces a shard meanwhile."""
-        node = self._node
-        opened = self._opened
-        shard_map = node.state.sharded.maps.get(to_lower(opened.name))
-        if shard_map is None or shard_map.all_shards()[0].number == ORIGINAL:
-            self._delivery = Delivery(
-                source_of(opened, node.state, node.clock), self._configuration, self._mark, node.clock
-            )
-        else:
-            source = ShardedSource(opened, self._shards, node.databases, node.state, node.clock)
-            self._delivery = ShardedDelivery(source, self._configuration, self._mark, node.clock)
+        self._delivery = delivery_of(self._node, self._opened, self._shards, self._configuration, self._mark)
         return await self._run_in_thread(partial(self._delivery.make, destination, is_full, last, self._may_be_behind))
 
     @property
@@ -205,6 +196,25 @@ class Run:
             self._progress_reported_ms = now_ms
             with self._node.statuses.changing(self._key) as status:
                 status.progress = self.progress
+
+
+def delivery_of(
+    node: Node,
+    opened: OpenDatabase,
+    shards: Shards,
+    configuration: Configuration,
+    mark: str,
+    omitted_fields: Collection[str] = (),
+) -> Delivery:
+    """Return the delivery of one backup, of all shards if there are any. Its record lacks `omitted_fields`."""
+    shard_map = node.state.sharded.maps.get(to_lower(opened.name))
+    is_sharded = shard_map is not None and shard_map.all_shards()[0].number != ORIGINAL
+    if is_sharded:
+        source: ServedSource = ShardedSource(opened, shards, node.databases, node.state, node.clock)
+    else:
+        source = source_of(opened, node.state, node.clock)
+    source.omitted_fields = omitted_fields
+    return (ShardedDelivery if is_sharded else Delivery)(source, configuration, mark, node.clock)
 
 
 def note_failure(node: Node, key: TaskKey, name: str, kind: str, error: Exception) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
@@ -33,7 +33,7 @@ from pynori.strong.turns import BACKUP
 _STRONG_MOMENT_TRIES = 20
 
 
-def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> Source:
+def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> ServedSource:
     """Return the backup source for an open database. Call this on the event loop."""
     return ServedSource(opened, state, clock or SystemClock())
 
@@ -58,6 +58,7 @@ class ServedSource(Source):
             opened.name, database.id, state.node_tag, database.options.key, database.snapshot, opened.indexes.directory
         )
         self.check: Check = go_on  # Called while `moment` waits. It raises to cancel the wait.
+        self.omitted_fields: Collection[str] = ()  # of the record
         self._opened = opened
         self._state = state
         self._clock = clock
@@ -112,16 +113,19 @@ class ServedSource(Source):
         state = self._state
         record = opened.record
         urls = state.node_urls(state.url)
-        tags = dict.fromkeys((state.node_tag, *Topology.of_record(record).members))
+        topology = Topology.of_record(record)
+        tags = dict.fromkeys((state.node_tag, *topology.members))
+        own_urls = tuple(filter(None, map(urls.get, tags)))
+        kept = {field: value for field, value in backed_up(record).items() if field not in self.omitted_fields}
         return Moment(
             stack.enter_context(closing(self.snapshot())),
             self._clock.now(),
-            with_subscriptions(backed_up(record), cluster_dump.scan(TABLE, key_of(self.name, ""))),
+            with_subscriptions(kept, cluster_dump.scan(TABLE, key_of(self.name, ""))),
             state.identities.last(opened.name),
             cluster_dump.scan(VALUES, f"{values_id(record)}/"),
             cluster_dump.index,
             state.transactions.command_count(opened.name),
-            Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), values_id(record)),
+            Origin(socket.gethostname(), own_urls, values_id(record), topology.replication_factor),
             doubt_about(opened, state),
         )
 

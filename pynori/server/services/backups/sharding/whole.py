@@ -246,5 +246,6 @@ class ShardedBackup(Backup):
             database_key_mark=mark_of(source.key),
             blocks=blocks,
             doubt=moment.doubt or next((summary.doubt for summary in summaries if summary.doubt), ""),
+            group=source.database_id,
             parts=parts,
         )
