@@ -52,7 +52,7 @@ def main() -> None:
     ):
         legacy.executescript(TABLE)
         target = ("--to", f"sqlite:///{folder}/legacy.db", "--table", "CUSTOMER:DOC_ID")
-        etl("create", *target, "--collection", "Customers", "--script", "-", script=SCRIPT)
+        etl("create", *target, "--collection", "Customers", "--allow-empty", "--script", "-", script=SCRIPT)
         customers = db.collection("Customers")
 
         legacy.execute("BEGIN EXCLUSIVE")  # the nightly job of the legacy system locks its table

@@ -10,10 +10,22 @@ from __future__ import annotations
 
 import hashlib
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 
 from pynori.cdc.keys import shortest, spellings
-from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, encode
+from pynori.cdc.mapping import (
+    MARK,
+    Body,
+    Change,
+    Key,
+    Keys,
+    MappedTable,
+    RowFailed,
+    Values,
+    decode,
+    document_id,
+    encode,
+)
 from pynori.cdc.workspace import Draft, Workspace
 from pynori.documents.view import can_be_stored
 from pynori.text.filters import lower
@@ -21,6 +33,7 @@ from pynori.text.filters import lower
 ORPHANS = "@cdc-orphans"
 # The key in a stand-in's metadata that holds the path of the missing row's table, and that row's keys.
 PLACE = "Cdc-Place"
+FOREIGN = "a document of the application has its id. Delete that, or discard this failure to let the row take it over."
 _SPELLINGS_MAX = 500  # How many spellings of one key are tried. This is enough for two columns.
 
 Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
@@ -33,8 +46,15 @@ class Assembly:
     embedded rows of a missing parent. `keys` are the keys of a row's ancestors, root first, and then its own.
     """
 
-    def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
-        """Begin the work of one commit. is_repeat: another instance may have applied these changes already."""
+    def __init__(
+        self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False, foreign_ids: Container[str] = ()
+    ) -> None:
+        """Begin the work of one commit.
+
+        is_repeat: another instance may have applied these changes already.
+        foreign_ids: in lower case, those of the application's documents that were there before a row with their id.
+        """
+        self._foreign_ids = foreign_ids
         self._space = space
         self._fetch = fetch
         self._is_repeat = is_repeat
@@ -86,6 +106,8 @@ class Assembly:
             return draft, f"a document of the collection '{collection}' has its id"
         if not root.is_caseless and draft.id[len(root.collection) :] != id[len(root.collection) :]:
             return draft, f"the document '{draft.id}' of another row has its id, since ids are case-insensitive"
+        if self._foreign_ids and lower(id) in self._foreign_ids and not root.owns(draft.body):
+            return draft, FOREIGN
         return draft, ""
 
     def _put_root(self, change: Change, keys: Keys) -> None:
@@ -95,11 +117,13 @@ class Assembly:
         if obstacle:
             raise RowFailed(obstacle)
         old = draft.body
+        if change.is_new and old is not None and not table.owns(old):
+            raise RowFailed(FOREIGN)
         old_json = encode(old if table.definition.patch else None)
         values = self._complete_values(change, keys, is_new=old is None)
         if old is None:
             draft.body = self._new_item(draft, table, keys, values)
-            draft.body["@metadata"] = {"@collection": table.collection}
+            draft.body["@metadata"] = table.new_metadata()
             may_lack_items = bool(table.children) and not change.is_new and not change.is_load
             if may_lack_items and not any(member.source.has_row_security for member in table.walk()):
                 self.to_refresh.add((table, keys[0]))
@@ -108,6 +132,7 @@ class Assembly:
             if change.is_load:
                 self._clear_embedded(draft, old, table)
             old.update(table.fields(values))
+            old["@metadata"][MARK] = table.source.title
         self._finish(draft, table, keys, values, old_json)
 
     def _clear_embedded(self, draft: Draft, body: Body, root: MappedTable) -> None:
@@ -134,6 +159,8 @@ class Assembly:
                 draft.deleted = {"@metadata": {"@collection": table.collection}}
                 draft.is_changed = True
             return
+        if change.position is None and not change.is_confirmed and not table.owns(draft.body):
+            return  # No row was deleted. The application's own documents lack a row too.
         if _may_be_relocation(change) and _has_additions(table, draft.body):
             return  # the document is read again, and deleted if the source has no row for it
         if on_delete.patch and not change.is_move:

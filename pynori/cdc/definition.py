@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from pynori.errors import InvalidArgument
 from pynori.text.filters import lower
@@ -63,6 +64,7 @@ class Table(msgspec.Struct, rename="pascal", frozen=True):
     join_columns: tuple[str, ...] = ()
     type: Literal["Array", "Map", "Value"] = "Array"
     case_sensitive_keys: bool = False
+    owns_unmarked: bool = False  # of a root table; `parse_sink` sets it for a sink that an earlier release has created
 
     @property
     def source(self) -> tuple[str, str]:
@@ -107,7 +109,19 @@ def parse_sink(given: Mapping[str, Any]) -> Sink:
         if not table.collection_name.strip() or table.collection_name.startswith("@"):
             raise InvalidArgument(f"table '{table.source_table_name}' needs a 'CollectionName' that has no leading @")
         _check_table(table, None)
-    return sink
+    owns_unmarked = "Owned" not in given
+    return replace(sink, tables=tuple(replace(table, owns_unmarked=owns_unmarked) for table in sink.tables))
+
+
+def scripts_by_path(given: Mapping[str, Any]) -> dict[str, tuple[str, str]]:
+    """Return the two scripts of each table of a definition, by its collection and the properties that lead to it."""
+
+    def walk(table: Table, path: str) -> Iterator[tuple[str, tuple[str, str]]]:
+        yield path, (table.patch.strip(), table.on_delete.patch.strip())
+        for child in table.embedded_tables:
+            yield from walk(child, f"{path}.{child.property_name}")
+
+    return dict(item for root in parse_sink(given).tables for item in walk(root, lower(root.collection_name)))
 
 
 def _without_nulls(value: Any, depth: int) -> Any:

@@ -52,10 +52,11 @@ UNION ALL
 SELECT whole, NULL, concat(attrelid, ' ', attnum) FROM parts JOIN pg_type t ON t.oid = part
 JOIN pg_attribute ON attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped
 """
+_ABSENT = ("", "")  # in the place of the digests of a column
 _HAS_ROWS = "SELECT bool_or(pg_relation_size(relid) > 0) FROM pg_partition_tree($1::oid)"
 
 
-class Fingerprint(msgspec.Struct, rename="pascal", frozen=True):
+class Fingerprint(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
     """Digests of one mapped table, whose size does not grow with its partitions. FORMAT.md describes the fields."""
 
     definition: str
@@ -63,6 +64,8 @@ class Fingerprint(msgspec.Struct, rename="pascal", frozen=True):
     partitions: tuple[int, str]
     files: str
     columns: str
+    # By the name of each column that only scripts read: digests of its definition and of its versions.
+    script_columns: dict[str, tuple[str, str]] = {}
 
 
 class _Storage(msgspec.Struct, array_like=True, frozen=True):
@@ -91,6 +94,8 @@ class Observation:
     files: str
     columns: str
     may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
+    script_columns: dict[str, tuple[str, str]]  # as in `Fingerprint`; a column that the table lacks has `_ABSENT`
+    reads_any_column: bool  # a script does not say which columns it reads
 
     def fingerprint(self) -> Fingerprint:
         """Return the digests to store.
@@ -101,7 +106,7 @@ class Observation:
         last_label, last_partition = max(self.labels, default=0), max(self.partitions, default=0)
         labels = last_label, self._labels_digest(last_label)
         partitions = last_partition, self._partitions_digest(last_partition)
-        return Fingerprint(self.definition, labels, partitions, self.files, self.columns)
+        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, self.script_columns)
 
     def why_changed(self, session: Session, before: Fingerprint) -> str:
         """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
@@ -118,6 +123,11 @@ class Observation:
                 return "a partition has been attached"
         # VACUUM FULL changes only the file, and SET NOT NULL only the column.
         is_suspect = self.columns != before.columns or self.may_be_unlogged
+        for name, (definition, versions) in before.script_columns.items():
+            present = self.script_columns.get(name, _ABSENT if self.reads_any_column else None)
+            if present is not None and present[0] != definition:
+                return f"the column '{name}', which a script reads, has changed"
+            is_suspect |= present is not None and present[1] != versions
         return "it has been rewritten" if self.files != before.files and is_suspect else ""
 
     def _labels_digest(self, last_oid: int) -> str:
@@ -160,13 +170,29 @@ def _observation(
         table.link_casts,
         table.free_scales,
     ]
+    scripted = [
+        column
+        for column in source.columns
+        if column.name not in table.used_columns and (table.script_names is None or column.name in table.script_names)
+    ]
+    script_columns = dict.fromkeys(sorted((table.script_names or set()).difference(names)), _ABSENT)
+    for column in scripted:
+        expressions = [stored.expressions.get(column.name) for stored in published.values()]
+        script_columns[column.name] = (
+            _digest([column.number, column.type_oid, sorted(types[column.type_oid].fields), expressions]),
+            _digest([stored.columns.get(column.name) for stored in published.values()]),
+        )
     return Observation(
         definition=_digest(definition),
-        labels={oid: version for column in columns for oid, version in types[column.type_oid].labels.items()},
+        labels={
+            oid: version for column in (*columns, *scripted) for oid, version in types[column.type_oid].labels.items()
+        },
         partitions={oid: stored for oid, stored in present.items() if oid not in published},
         files=_digest([stored.file for stored in published.values()]),
         columns=_digest([[stored.columns.get(name) for name in names] for stored in published.values()]),
         may_be_unlogged=not all(listing.table_entries for listing in table_listings),
+        script_columns=script_columns,
+        reads_any_column=table.script_names is None,
     )
 
 

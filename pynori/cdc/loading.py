@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from typing import NamedTuple
 
 from pynori import limits
@@ -112,8 +113,11 @@ class Loader:
     def has_row(self, root: MappedTable, key: Key) -> bool:
         return bool(valid_keys(self._session, root, [key])) and self.fetch(root, (key,)) is not None
 
-    def refresh(self) -> None:
-        """Read some of the documents that are due for a refresh from the source again, with all their rows."""
+    def refresh(self, is_confirmed: bool = False) -> None:
+        """Read some of the documents that are due for a refresh from the source again, with all their rows.
+
+        is_confirmed: a user has asked for it, so that even a document without the task's mark goes if it has no row.
+        """
         writer = self._writer
         due_documents = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
         for root in self._roots:
@@ -124,7 +128,7 @@ class Loader:
                     writer.inherited.discard((root.collection, key))
                     writer.failures.pop(document_id(root.collection, key), None)
                     writer.postponed.pop((root.collection, key), None)
-                self._refresh(root, keys, unwritten)
+                self._refresh(root, keys, unwritten, is_confirmed)
         refreshed = set(due_documents)
         writer.state.refreshing = [document for document in writer.state.refreshing if document not in refreshed]
         writer.commit()
@@ -178,7 +182,7 @@ class Loader:
             writer.commit()
             raise TooManyFailures
 
-    def _refresh(self, root: MappedTable, keys: list[Key], unwritten: set[Key]) -> None:
+    def _refresh(self, root: MappedTable, keys: list[Key], unwritten: set[Key], is_confirmed: bool) -> None:
         """Write the documents with these keys again from their rows, and delete those whose root row is gone.
 
         unwritten: the keys of the documents that fail if their root row is gone.
@@ -198,7 +202,8 @@ class Loader:
                 for key in sorted(unwritten.intersection(keys_without_rows)):
                     self._fail_without_row(root, key)
                 deleted_keys = [key for key in keys_without_rows if key not in unwritten]
-                self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in deleted_keys])
+                deletion = Change(root, {}, is_delete=True, is_confirmed=is_confirmed, dropped=dropped)
+                self._writer.write([replace(deletion, keys=(key,)) for key in deleted_keys])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
 
     def _without_rows(self, root: MappedTable, keys: list[Key]) -> list[Key]:
@@ -284,11 +289,12 @@ class Loader:
             self._sparing.note(self._writer, root, reason)
 
     def _leftovers(self, root: MappedTable, mark: Mark) -> Iterator[list[Key]]:
-        """Yield pages of the keys of the documents that a load has not written since a mark."""
+        """Yield pages of the keys of the task's documents that a load has not written since a mark."""
         failed = {to_lower(id) for id in self._writer.failures}
         failed.update(to_lower(document_id(*document)) for document in self._writer.postponed)
         for page in documents(self._writer.holdings, f"{root.collection}/", mark):
-            keys = (key_of_document(root, id, body) for id, body in page if to_lower(id) not in failed)
+            own = ((id, body) for id, body in page if root.owns(body) and to_lower(id) not in failed)
+            keys = (key_of_document(root, id, body) for id, body in own)
             yield [key for key in keys if key]
 
     def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:

@@ -11,6 +11,7 @@ that JSON, equals the key of its row.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from json.encoder import encode_basestring
@@ -35,6 +36,9 @@ Casts = tuple[Cast | None, ...]  # one for each column of a key
 
 encode = msgspec.json.Encoder().encode
 decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())).decode  # numbers keep their digits
+# The key in a document's metadata that says that it was made from a row. Its value is the table.
+MARK = "Cdc-Table"
+_ROW_USE = re.compile(r"\$row\b(?:\??\.([\w$]+))?")
 _CASELESS_TYPES = ("citext", "uuid", "bool", "int2", "int4", "int8")
 
 
@@ -54,6 +58,7 @@ class Change:
     is_move: bool = False  # one half of an update that has changed the place
     is_new: bool = False  # the row did not have this place before
     is_incomplete: bool = False  # what `values` lacks may have changed
+    is_confirmed: bool = False  # a user has asked for this deletion, so it also applies to an unmarked document
     dropped: frozenset[MappedTable] = frozenset()  # tables whose rows go together with this one
     position: Any = None  # where the change is in the replication stream; None for a row read from a table
 
@@ -90,6 +95,9 @@ class MappedTable:
         self.used_columns = list(dict.fromkeys([*self.place_columns, *mapped, *linked]))
         self._check_columns()
         self.read_columns = list(self.types) if "$row" in definition.patch else self.used_columns
+        # The names that scripts read of `$row`, or None if they use it in another way, and so may read any column.
+        row_uses = set(_ROW_USE.findall(f"{definition.patch}\n{definition.on_delete.patch}"))
+        self.script_names = None if "" in row_uses else row_uses
         self.attachments = [declared for declared in definition.columns if declared.type == "Attachment"]
         self.properties = [
             (declared.column, declared.name, self._converter(declared))
@@ -214,6 +222,14 @@ class MappedTable:
         return value.encode(), "application/json" if self.types[column].is_json else "text/plain; charset=utf-8"
 
     # ---- from what is stored
+
+    def new_metadata(self) -> Body:
+        """Return the metadata of a new document of this root table."""
+        return {"@collection": self.collection, MARK: self.source.title}
+
+    def owns(self, body: Body) -> bool:
+        """Return whether this root table may delete a document without being told of its row's deletion."""
+        return self.definition.owns_unmarked or is_marked(body)
 
     def key_of(self, item: Body, ancestor_keys: Keys = ()) -> Key:
         """Return the key of a stored item. If it lacks a part that refers to an ancestor, the ancestor gives that."""
@@ -364,6 +380,11 @@ def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
 def document_id(collection: str, key: Key) -> str:
     """Return the id for a key, such as `Orders/1/7`. A slash or a backslash within a part is escaped."""
     return "/".join([collection, *[part.replace("\\", "\\\\").replace("/", "\\/") for part in key]])
+
+
+def is_marked(body: Body) -> bool:
+    """Return whether a CDC sink has made a document from a row."""
+    return MARK in (body.get("@metadata") or ())
 
 
 def sql_names(columns: Sequence[str]) -> str:

@@ -47,7 +47,7 @@ def new_documents(root: MappedTable, piece: Piece) -> Batch | None:
     if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
         return None
     with suppress(RowFailed, EngineError):
-        rest = {child.name: child.empty() for child in root.children} | {"@metadata": {"@collection": root.collection}}
+        rest = {child.name: child.empty() for child in root.children} | {"@metadata": root.new_metadata()}
         batch = Batch()
         put = batch.put
         for id, body in zip(ids, _objects(root, cells, rest), strict=True):

@@ -17,7 +17,7 @@ from pynori.errors import DocumentConflict, OperationFailed
 STATES = "@cdc-states"
 VERSION = 1
 # A minor version adds only optional fields. An earlier release can read the state, and writes it without them.
-MINOR_VERSION = 1
+MINOR_VERSION = 2
 
 
 class TableState(msgspec.Struct, rename="pascal"):

@@ -15,7 +15,7 @@ from pynori_core.documents import Batch
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
 from pynori.cdc.holdings import Holdings, Mark
-from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, key_parts_in
+from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, is_marked, key_parts_in
 from pynori.cdc.state import state_id
 from pynori.cdc.writer import Writer
 from pynori.text.filters import lower
@@ -32,6 +32,12 @@ def documents(holdings: Holdings, prefix: str, until: Mark | None = None) -> Ite
     """
     for page in holdings.pages(prefix, until):
         yield [(id, decode(json)) for id, json in page]
+
+
+def find_unmarked(holdings: Holdings, collection: str) -> str | None:
+    """Return the id of a document that a row could overwrite, and that no CDC sink has made."""
+    pages = documents(holdings, f"{collection}/")
+    return next((id for page in pages for id, body in page if not is_marked(body)), None)
 
 
 def key_in_id(root: MappedTable, id: str) -> Key:
@@ -64,17 +70,29 @@ def may_have_former_key(root: MappedTable, id: str, body: Body) -> bool:
     return set(map(lower, key_in_id(root, id))) <= set(map(lower, key_parts_in(body)))
 
 
-def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:
-    """Apply a TRUNCATE of the tables with these oids to the documents and stand-ins of a root table."""
+def truncate(writer: Writer, root: MappedTable, oids: set[int], has_row: Callable[[MappedTable, Key], bool]) -> str:
+    """Apply a TRUNCATE of the tables with these oids to the documents and stand-ins of a root table.
+
+    A document without the task's mark is the application's, unless it still has a row. If the root table is truncated,
+    nothing can tell that any more. The result is then the id of such a document, which is kept, and otherwise "".
+    """
     tables = [table for table in root.walk() if table.source.oid in oids]
     dropped = frozenset(table for table in tables if not table.definition.on_delete.patch)
+    kept_id = ""
     for table in tables:
         if table.definition.on_delete.ignore_deletes and not table.definition.on_delete.patch:
             continue
         prefixes = [f"{root.collection}/", orphans_prefix(root)]
         for page in itertools.chain.from_iterable(documents(writer.holdings, prefix) for prefix in prefixes):
-            places = (keys for id, body in page for keys in _places(table, id, body))
+            places: list[Keys] = []
+            for id, body in page:
+                unmarked_key = None if root.owns(body) else key_of_document(root, id, body)
+                if unmarked_key and table is root:
+                    kept_id = id
+                elif not unmarked_key or has_row(root, unmarked_key):
+                    places += _places(table, id, body)
             writer.write([Change(table, {}, keys, is_delete=True, dropped=dropped) for keys in places])
+    return kept_id
 
 
 def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
@@ -93,7 +111,8 @@ def refresh_conflicts(
     """Schedule the task's documents that are in conflict to be read from the source again.
 
     Such conflicts arise when a member returns. A stand-in that is in conflict is deleted, and its root row is read
-    again. In a collection that another sink fills too, a document is the task's only if `has_row` finds its row.
+    again. A document without the task's mark, or in a collection that another sink fills too, is the task's only if
+    `has_row` finds its row.
     """
     shared = {root for root in roots if writer.is_shared(root)}
     holdings = writer.holdings
@@ -114,7 +133,7 @@ def refresh_conflicts(
                 elif _is_in_collection_of(root, body) and (
                     key := key_of_document(root, body["@metadata"].get("@id", id), body)
                 ):
-                    is_own = root not in shared or has_row(root, key)
+                    is_own = (root not in shared and root.owns(body)) or has_row(root, key)
                     if is_own:
                         writer.schedule_refresh(root, key)
         if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):

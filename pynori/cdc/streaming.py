@@ -248,8 +248,8 @@ class Stream:
             tables = self._current(table for table in root.walk() if table.source.oid in oids)
             if tables and self._writer.is_shared(root):
                 self._warn(tables[0], f"the truncated rows have been kept, since {validity.SHARED}")
-            elif tables:
-                truncate(self._writer, root, oids)
+            elif tables and (kept_id := truncate(self._writer, root, oids, self._loader.has_row)):
+                self._warn(root, f"TRUNCATE has kept documents that the task has not written, such as '{kept_id}'")
 
     def _current(self, tables: Iterable[MappedTable]) -> list[MappedTable]:
         """Return those of the tables whose load has not seen the transaction that is arriving."""
@@ -397,7 +397,7 @@ class Stream:
             documents, done = repairs.get()
             if done.set_running_or_notify_cancel():
                 state.refreshing = documents
-                self._loader.refresh()
+                self._loader.refresh(is_confirmed=True)
                 done.set_result(None)
 
     def _read_slot_status(self) -> None:

@@ -16,7 +16,7 @@ import msgspec
 from pynori_core.documents import Batch
 
 from pynori import limits
-from pynori.cdc.assembly import Assembly, Fetch
+from pynori.cdc.assembly import FOREIGN, Assembly, Fetch
 from pynori.cdc.holdings import Content, Holdings
 from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
 from pynori.cdc.setup import Alteration
@@ -102,6 +102,7 @@ class Writer:
         self.clock = clock
         self.surroundings = surroundings
         self.failures = failures
+        self._foreign_ids = {lower(id) for id, failure in failures.items() if failure.error.endswith(FOREIGN)}
         # The attempts so far, by collection and key, for the documents that wait for a unique value (`postponed.py`).
         self.postponed: dict[tuple[str, Key], int] = {}
         # The documents that an earlier run has left due for a refresh. They include its postponed and failed ones.
@@ -138,7 +139,7 @@ class Writer:
         while start < len(changes):
             space = Workspace(self.holdings)
             end = start
-            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
+            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
             if not may_split and start > 0:
                 may_split = _splits_transaction(changes, start)  # The last commit may have split it already.
             try:
@@ -192,7 +193,7 @@ class Writer:
         for tries_left in reversed(range(limits.CDC_WHOLE_TRIES_MAX)):
             self.keep_alive()
             space = Workspace(self.holdings)
-            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
+            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
             for change in changes:
                 self.interrupt.check()
                 assembly.apply(change)
@@ -347,6 +348,8 @@ class Writer:
             key = None
         owner_id = cause.document_id if _can_wait(cause, change) else ""
         self.failures[id] = FailedRow(table.collection, key, error, owner_id)
+        if error.endswith(FOREIGN):
+            self._foreign_ids.add(lower(id))
 
     def _start(self, coroutine: Coroutine[Any, Any, Result]) -> concurrent.futures.Future[Result]:
         if self.interrupt.is_set:

@@ -14,6 +14,7 @@ from pynori.cli import etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_remote import Remote, Task, remote_at
 from pynori.cli.etl_targets import connection_string, kind_fields, parquet_fields, sql_tables
+from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
 from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -24,6 +25,11 @@ from pynori.runtime.reporting.commands import format_command, format_options
 
 DATABASE = click.argument("database")
 NAME = click.argument("name")
+REPLACE = click.option(
+    "--replace",
+    is_flag=True,
+    help="Accept a target that has other data. What has the id of a document is then replaced or deleted.",
+)
 SCRIPT_NAME = "main"  # of the one script that `create` gives a task
 
 
@@ -64,7 +70,9 @@ def command() -> None:
 )
 @click.option("--format-version", type=click.IntRange(1, 2), help="The format of Parquet files.  [default: 2]")
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
-@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database feed a target without TLS.")
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database feed a target without verified TLS.")
+@REPLACE
+@ALLOW_EMPTY
 @click.option("--node", help="The node that runs it while that node is available.")
 @click.option("--disabled", is_flag=True, help="Do not start it.")
 @with_tls
@@ -72,13 +80,16 @@ def create(
     database: str, name: str, url: str | None, connection: str | None, collections: tuple[str, ...],
     script: IO[bytes] | None, tables: tuple[str, ...], insert_only: bool, schedule: str | None,
     columns: tuple[str, ...], format_version: int | None, max_failures: int | None, allow_unencrypted: bool,
-    node: str | None, disabled: bool,
+    replace: bool, allow_empty: bool, node: str | None, disabled: bool,
 ) -> None:  # fmt: skip
     """Create the task NAME. It sends the documents that exist, and then each change."""
     if not url and not connection:
         raise click.UsageError("give the target with --to or --connection")
     source = _text_of(script)
     with remote_at(database) as remote:
+        if collections and not allow_empty:
+            known = remote.call("GET", "/collections/stats", includeEmpty="true")["Collections"]
+            require_collections(collections, known)
         stored = remote.call("GET", "/admin/connection-strings")
         same_name = [
             candidate
@@ -110,7 +121,7 @@ def create(
         if not connection:
             remote.call("PUT", "/admin/connection-strings", target)
         try:
-            remote.call("PUT", "/admin/etl", task)
+            remote.call("PUT", "/admin/etl", task, replace=replace)
         except RequestFailed:
             if not connection:
                 remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=target["Type"])
@@ -128,14 +139,20 @@ def create(
 )  # fmt: skip
 @click.option("--to", "url", metavar="URL", help="A new address or password for the task's connection string.")
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
+@click.option("--keep-position", is_flag=True, help="Apply a new script or target only to later changes.")
+@click.option("--restart", is_flag=True, help="Send all documents again after a change of the script or the target.")
+@REPLACE
 @with_tls
 def update(
     database: str, name: str, script: IO[bytes] | None, tables: tuple[str, ...], url: str | None,
-    max_failures: int | None,
+    max_failures: int | None, keep_position: bool, restart: bool, replace: bool,
 ) -> None:  # fmt: skip
-    """Change a task. It keeps its position: `reset` sends everything again, `retry` the failed documents."""
-    if script is None and url is None and max_failures is None:
-        raise click.UsageError("give what to change with --script, --to or --max-failures")
+    """Change a task. Another script or target needs --keep-position or --restart."""
+    if script is None and url is None and max_failures is None and not replace:
+        raise click.UsageError("give what to change with --script, --to, --max-failures or --replace")
+    if keep_position and restart:
+        raise click.UsageError("give either --keep-position or --restart")
+    choices = {"onChange": "keep" if keep_position else "restart" if restart else "", "replace": replace}
     with remote_at(database) as remote:
         task = remote.definition(name)
         if tables and (script is None or "SqlTables" not in task):
@@ -146,10 +163,11 @@ def update(
             string = connection_string(url) | {"Name": task["ConnectionStringName"]}
             if string["Type"] != task.get("EtlType", "Sql"):
                 end(exit_codes.FAILED, "--to must name the same kind of target as before")
-            remote.call("PUT", "/admin/connection-strings", string)
-        if script is not None or max_failures is not None:
+            remote.call("PUT", "/admin/connection-strings", string, **choices)
+        if script is not None or max_failures is not None or replace:
             task |= {} if max_failures is None else {"MaxFailedDocuments": max_failures}
-            remote.call("PUT", "/admin/etl" if "EtlType" in task else "/admin/cdc-sink", task, id=task["TaskId"])
+            path = "/admin/etl" if "EtlType" in task else "/admin/cdc-sink"
+            remote.call("PUT", path, task, id=task["TaskId"], **choices)
 
 
 @command.command()

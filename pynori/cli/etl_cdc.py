@@ -13,7 +13,7 @@ from pynori.cli import exit_codes
 from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at, with_tls
 from pynori.cli.terminal import end, say, show
-from pynori.client.http import database_path, with_query
+from pynori.client.http import RequestFailed, database_path, with_query
 from pynori.runtime.net.address import parse_database_address, with_scheme
 
 Json = dict[str, Any]
@@ -49,6 +49,10 @@ def forget_slot(url: str, slot: str) -> None:
     is_flag=True,
     help="Print the definition as JSON, and to stderr the statements that the task would run. Create nothing.",
 )
+@click.option(
+    "--replace", is_flag=True, help="Accept collections that have other documents. Rows take over those with their ids."
+)
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database read a source without verified TLS.")
 @with_tls
 def command(
     database: str,
@@ -58,6 +62,8 @@ def command(
     embedded: Sequence[str],
     joins: Sequence[str],
     dry_run: bool,
+    replace: bool,
+    allow_unencrypted: bool,
 ) -> None:
     """Load PostgreSQL tables into DATABASE, a URL, and keep following their changes.
 
@@ -82,7 +88,10 @@ def command(
         schema = client.call("POST", f"{path}/schema", {"Connection": connection, "Schemas": schemas})
         if schema["Errors"]:
             end(exit_codes.FAILED, schema["Errors"][0])
-        task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(schema["Tables"], roots, embedded, joins)}
+        tables = _tables(schema["Tables"], roots, embedded, joins)
+        task: Json = {"Name": name, "ConnectionStringName": name, "Tables": tables}
+        if allow_unencrypted:
+            task["AllowEtlOnNonEncryptedChannel"] = True
         check = client.call("POST", f"{path}/dry-run", {"Connection": connection, "Configuration": task})
         if dry_run:
             show(*msgspec.json.format(msgspec.json.encode(task)).decode().split("\n"))
@@ -91,14 +100,20 @@ def command(
             for statement in check.get("Statements", ()):
                 say(f"{statement};")
             return
+        if not check["Success"]:
+            end(exit_codes.FAILED, f"the CDC sink was not created: {check['Error']}")
         strings = database_path(database, "/admin/connection-strings")
-        if client.get_json(strings)["SqlConnectionStrings"].get(name, connection) != connection:
+        stored = client.get_json(strings)["SqlConnectionStrings"].get(name)
+        if stored not in (None, connection):
             end(exit_codes.FAILED, f"a different connection string named '{name}' already exists")
         client.call("PUT", strings, connection)
-        client.call("PUT", path, task)
+        try:
+            client.call("PUT", with_query(path, replace=replace), task)
+        except RequestFailed:
+            if stored is None:
+                client.call("DELETE", with_query(strings, connectionString=name, type="Sql"))
+            raise
     say(f"The CDC sink '{name}' is created. `pynori etl list` shows its progress.")
-    if not check["Success"]:
-        say(f"It cannot start yet: {check['Error']}")
 
 
 def _tables(known: list[Json], roots: Sequence[str], embedded: Sequence[str], joins: Sequence[str]) -> list[Json]:

@@ -26,7 +26,7 @@ class Remote:
         return self.client.call(method, database_path(self.name, path, query), body)
 
     def task(self, name: str) -> Task:
-        found: list[Task] = self.call("GET", "/etl/stats", name=name)["Results"]
+        found: list[Task] = self.call("GET", "/etl/stats", name=name)["Results"] if name else []
         if not found:
             end(exit_codes.NOT_FOUND, f"there is no ETL task '{name}'")
         return found[0]

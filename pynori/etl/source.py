@@ -55,14 +55,7 @@ class Position(NamedTuple):
         """Convert a stored position, which another instance may have written, to one for this instance."""
         if stored.get("Instance") == database.id and stored["Etag"] <= database.last_etag:
             return cls(stored["Etag"], stored["Seen"])
-        # Lower each entry of the vector to what this instance has received itself.
-        local_counts = counts_of(database.change_vector)
-        entries = []
-        for entry in filter(None, stored.get("Seen", "").split(",")):
-            ((id, count),) = counts_of(entry).items()
-            if local_counts.get(id):
-                entries.append(f"{entry.partition(':')[0].strip()}:{min(count, local_counts[id])}-{id}")
-        return cls(0, ", ".join(entries))
+        return cls(0, received_part(stored.get("Seen", ""), database))
 
     def moved(self, etag: int, vector: str, database: Database) -> Position:
         """Return the position after the stream has been sent up to `etag`.
@@ -216,6 +209,28 @@ class Source:
                 )
                 size_bytes -= len(document.json)
         return changes, end
+
+
+def received_part(vector: str, database: Database) -> str:
+    """Return a change vector with each entry lowered to what this instance has received itself."""
+    local_counts = counts_of(database.change_vector)
+    entries = []
+    for entry in filter(None, vector.split(",")):
+        ((id, count),) = counts_of(entry).items()
+        if local_counts.get(id):
+            entries.append(f"{entry.partition(':')[0].strip()}:{min(count, local_counts[id])}-{id}")
+    return ", ".join(entries)
+
+
+def without_old_deletions(changes: list[Change], since: str) -> list[Change]:
+    """Return the changes without the deletions that a change vector covers."""
+    if not since:
+        return changes
+    return [
+        change
+        for change in changes
+        if not isinstance(change, Departure) or not _is_covered(change.change_vector, since)
+    ]
 
 
 def etag_of(snapshot: DocumentSnapshot, id: str) -> int:

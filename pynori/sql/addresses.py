@@ -98,6 +98,20 @@ class SqlAddress:
     password: str = ""
     options: dict[str, str] = field(default_factory=dict, hash=False)  # by the names of `_OPTIONS`
 
+    @property
+    def verifies_server(self) -> bool:
+        """Whether it demands TLS with the right server. `require` accepts any, and so does a public authority alone."""
+        has_own_authority = self.options.get("sslrootcert", "") not in ("", "system")
+        mode = self.options.get("sslmode")
+        return mode == "verify-full" or (mode == "verify-ca" and has_own_authority)
+
+    @property
+    def location(self) -> tuple[str, ...]:
+        """What decides which tables it leads to, as opposed to how it logs in."""
+        host = "127.0.0.1" if self.host == "localhost" else to_lower(self.host)
+        port = self.port or {"postgresql": "5432", "mysql": "3306"}.get(self.kind, "")
+        return self.kind, host, port, self.database
+
     def with_files(self, locate: Callable[[str], object]) -> SqlAddress:
         """Return the address with each local file's path replaced by `locate(path)`. A server checks paths this way."""
         if self.kind == "sqlite":

@@ -7,7 +7,6 @@ then read in the same lossless form, and their rows can be compared exactly.
 
 from __future__ import annotations
 
-import re
 from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final, NamedTuple
@@ -22,11 +21,6 @@ Row = tuple[Any, ...]  # the id, and the values of some columns
 
 _EXPECTED: Final = "pynori_expected"
 _MYSQL_GEOMETRY: Final = ("geom", "point", "linestring", "polygon", "multi")  # these types have no cast
-# A default that is a literal, as the catalogs print it: perhaps in parentheses, and in PostgreSQL with a cast.
-_LITERAL: Final = re.compile(
-    r"""\(*(?:[-+]?[\d.]+(?:e[-+]?\d+)?|[bx]?'(?:[^']|'')*'|null|true|false|array\[])\)*(?:::[\w .,"()[\]]+)?""",
-    re.IGNORECASE,
-)
 
 
 class Group(NamedTuple):
@@ -99,18 +93,9 @@ class Reader(Dialect):
                 ids = [_id_of(id) for (id,) in rows] + self._ids_where(relation, f"{name} = {self.mark}", last)
             yield list(dict.fromkeys(ids))
 
-    def constant_defaults(self, relation: Relation) -> dict[str, str]:
-        """Return the SQL for each column's default, by name. Expressions are left out, since their values may vary."""
-        defaults = {name: "NULL" if default is None else default for name, default in self._defaults(relation)}
-        return {name: default for name, default in defaults.items() if _LITERAL.fullmatch(default)}
-
     @abstractmethod
     def has_triggers(self, relation: Relation) -> bool:
         """Return whether a trigger may fill columns of a new row."""
-
-    @abstractmethod
-    def _defaults(self, relation: Relation) -> Sequence[Row]:
-        """Return each readable column that is not generated: its name, and the SQL for its default or None."""
 
     def _insert_group(self, temporary: Relation, group: Group) -> None:
         """Fill the empty temporary table, which has no defaults of its own."""
@@ -163,16 +148,6 @@ class PostgreSqlReader(Reader, PostgreSql):
         super()._begin()
         self._cursor.execute("SET LOCAL extra_float_digits = 3; SET LOCAL client_min_messages = warning")
 
-    def _defaults(self, relation: Relation) -> Sequence[Row]:
-        statement = """
-            SELECT attname, coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0))
-            FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
-            LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
-            WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped
-              AND attidentity = '' AND attgenerated = '' AND has_column_privilege(attrelid, attnum, 'SELECT')
-        """
-        return self._execute(statement, [relation.quoted])
-
     def has_triggers(self, relation: Relation) -> bool:
         """Return whether the table or a partition has a trigger on INSERT, which sets the value 4 in `tgtype`."""
         statement = """
@@ -211,18 +186,6 @@ class MySqlReader(Reader, MySql):
             stored += int(self._execute(statement, parameters)[0][0])
         return stored == expected != 0
 
-    def _defaults(self, relation: Relation) -> Sequence[Row]:
-        """Return the defaults as SQL. MariaDB lists them in that form, but MySQL omits the quotes of a literal."""
-        assert isinstance(self.catalog, MySqlCatalog)
-        statement = """
-            SELECT COLUMN_NAME,
-                   IF(VERSION() LIKE '%%MariaDB%%' OR EXTRA LIKE '%%GENERATED%%' OR DATA_TYPE REGEXP 'bit|binary',
-                      COLUMN_DEFAULT, QUOTE(COLUMN_DEFAULT))
-            FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s
-            AND LOWER(EXTRA) NOT REGEXP 'auto_increment|virtual|stored' AND PRIVILEGES LIKE '%%select%%'
-        """
-        return self._execute(statement, self.catalog.locate(relation.quoted))
-
     def has_triggers(self, relation: Relation) -> bool:
         assert isinstance(self.catalog, MySqlCatalog)
         statement = """
@@ -248,10 +211,6 @@ class SqliteReader(Reader, Sqlite):
         """Begin a transaction without a write lock. Temporary tables stay in memory, to keep documents off the disk."""
         self._cursor.execute("PRAGMA temp_store = MEMORY")
         self._cursor.execute("BEGIN")
-
-    def _defaults(self, relation: Relation) -> Sequence[Row]:
-        attributes = self.catalog.layout(relation.quoted).attributes
-        return [(name, attribute.default) for name, attribute in attributes.items() if not attribute.is_automatic]
 
     def has_triggers(self, relation: Relation) -> bool:
         name = self.catalog.layout(relation.quoted).name

@@ -86,7 +86,7 @@ class TableComparison(OutgoingComparison):
         # The tables whose rows the task keeps up to date.
         self._replaced = [table for table in self._target.tables if not table.is_insert_only]
         self._respellings = sides.respellings
-        self._defaults: dict[Table, dict[str, str]] = {}  # see `Reader.constant_defaults`; read once for each page
+        self._defaults: dict[Table, dict[str, str]] = {}  # see `_known_defaults`; read once for each page
         self._uncompared: dict[str, set[str]] = defaultdict(set)  # omitted columns as table.column, by the reason
 
     def close(self) -> None:
@@ -307,7 +307,7 @@ def _known_defaults(reader: Reader, table: TargetTable) -> dict[str, str]:
     """Return the SQL for the value of each column that a row omits, by name, as far as it can be foreseen."""
     if table.layout.is_view:  # it does not show the defaults of its table
         return {}
-    defaults = reader.constant_defaults(table.relation)
+    defaults = table.constant_defaults
     others = defaults.keys() - {column.name for column in table.script_columns}
     if others - {table.relation.id_column.name} and reader.has_triggers(table.relation):
         return {name: default for name, default in defaults.items() if name not in others}

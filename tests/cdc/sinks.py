@@ -45,17 +45,21 @@ class Target:
             raise OSError(f"{error.code} {error.read().decode()}") from None
         return data if raw else data and json.loads(data, parse_float=Decimal)
 
-    def connect(self, text=None):
+    def connect(self, text=None, on_change=""):
         string = {"Name": "pg", "Type": "Sql", "FactoryName": "Npgsql"}
         self.ask(
-            "PUT", "~/admin/connection-strings", string | {"ConnectionString": text or self.source.connection_string}
+            "PUT",
+            f"~/admin/connection-strings?onChange={on_change}",
+            string | {"ConnectionString": text or self.source.connection_string},
         )
 
-    def define(self, *tables, **more):
+    def define(self, *tables, replace=False, on_change="", **more):
         if not self.ask("GET", "~/admin/connection-strings")["SqlConnectionStrings"]:
             self.connect()
         task = {"Name": "legacy", "ConnectionStringName": "pg", "Tables": tables, **more}
-        self.task_id = self.ask("PUT", f"~/admin/cdc-sink?id={self.task_id}", task)["TaskId"]
+        self.task_id = self.ask(
+            "PUT", f"~/admin/cdc-sink?id={self.task_id}&replace={replace}&onChange={on_change}", task
+        )["TaskId"]
 
     def switch(self, on):
         self.ask("POST", f"~/admin/tasks/state?key={self.task_id}&type=CdcSink&disable={not on}")

@@ -118,7 +118,7 @@ def test_rows_that_fail(target):
         insert into t values ('A', '1'), ('a', '2'), ('b', '1,"id":2'), ('c/', '3'), ('d', '4'),
         (repeat('e', 600), '5'), ('f', '6')""")
     target.ask("PUT", "~/docs?id=t/f", {"@metadata": {"@collection": "Others"}})
-    target.define(root("t", "id data:Json"), MaxFailedDocuments=5)
+    target.define(root("t", "id data:Json"), MaxFailedDocuments=5, replace=True)
     target.holds("T/", {"A": {"id": "A", "data": 1}, "d": {"id": "d", "data": 4}, "t/f": {}})
     target.becomes(lambda: len(target.failures()), 5)
     assert "case-insensitive" in target.failures()["T/a"] and "not valid JSON" in target.failures()["T/b"]

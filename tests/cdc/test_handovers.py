@@ -50,7 +50,7 @@ def test_a_load_over_swapped_documents_does_not_stop_the_task(target, seats):
     for id in range(1, 21):
         seats.put({"a": 21 - id}, id=f"Seats/{id}")
     target.sql("create table notes (id int primary key, seat int); insert into notes values (5, 1)")
-    target.define(SEATS | {"EmbeddedTables": [child("notes", "id", "seat")]}, MaxFailedDocuments=1)
+    target.define(SEATS | {"EmbeddedTables": [child("notes", "id", "seat")]}, MaxFailedDocuments=1, replace=True)
     wait_for_rows(target)
     assert target.documents("Seats/")["1"]["notes"] == [{"id": 5}]
 

@@ -114,7 +114,7 @@ def test_a_replaced_source(target):
         other.execute("create table t (id int primary key, n int); insert into t values (2, 2)")
         with target.disabled():
             target.sql("select pg_drop_replication_slot(%s)", [target.slots()[0][0]])
-            target.connect(other.connection_string)
+            target.connect(other.connection_string, on_change="keep")
         moved = Target(target.url, target.name, other)
         moved.says("has been replaced")
         assert not other.execute("select 1 from pg_publication")

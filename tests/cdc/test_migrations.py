@@ -293,3 +293,18 @@ def test_a_reload_that_would_remove_the_applications_data_becomes_a_warning(targ
     target.ask("POST", "~/admin/etl/retry?configurationName=legacy&discard=true")
     target.sql("update t set a = 3 where id = 1")
     target.becomes(lambda: (target.documents("T/")["1"]["a"], "may be stale" in target.problems()), (3, False))
+
+
+@pytest.mark.parametrize("script", ["this.seen = $row.a ?? null", "const row = $row; this.seen = row.a ?? null"])
+def test_a_column_that_only_a_script_reads_is_watched(target, script):
+    target.sql("create table t (id int primary key, a int, b int); insert into t values (1, 5, 500)")
+    target.define(root("t", "id", Patch=script))
+    target.holds("T/", {"1": {"id": 1, "seen": 5}})
+    for migration, seen in (
+        ("alter table t alter a type int using a * 7", 35),
+        (SWAP, 500),
+        ("alter table t drop a", None),
+    ):
+        with target.disabled():
+            target.sql(migration)
+        target.holds("T/", {"1": {"id": 1, "seen": seen}})

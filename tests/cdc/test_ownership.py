@@ -1,5 +1,7 @@
 """A task deletes only what it can tell is its own, and tells of rows that compete for a document."""
 
+from decimal import Decimal
+
 import pytest
 from click.testing import CliRunner
 
@@ -59,13 +61,74 @@ def test_rows_with_the_same_key(target, name):
     warns(target, words)
 
 
-def test_a_first_load_tells_of_documents_without_a_row(target):
+def put_own(target, key):
+    target.ask("PUT", f"~/docs?id=T/{key}", {"id": key, "own": True, "@metadata": {"@collection": "T"}})
+
+
+def test_a_collection_with_other_documents_is_refused(target):
     target.sql("create table t (id int primary key); insert into t values (1)")
     for key in (1, 3):
-        target.ask("PUT", f"~/docs?id=T/{key}", {"id": key, "@metadata": {"@collection": "T"}})
+        put_own(target, key)
+    with pytest.raises(OSError, match=r"such as 'T/1'.*--replace"):
+        target.define(root("t", "id"))
+    target.define(root("t", "id"), replace=True)
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    target.sql("truncate t")
+    has_ids(target, "3")
+    warns(target, "such as 'T/3'")
+
+
+def test_a_first_load_tells_of_an_earlier_tasks_documents_without_a_row(target):
+    target.sql("create table t (id int primary key); insert into t values (1), (3)")
     target.define(root("t", "id"))
+    has_ids(target, "1", "3")
+    target.remove()
+    target.becomes(target.slots, [])
+    target.sql("delete from t where id = 3")
+    Target(target.url, target.name, target.source).define(root("t", "id"))
     warns(target, "no row for 1 of its documents")
     has_ids(target, "1", "3")
+
+
+def test_a_reload_and_a_reset_delete_only_the_tasks_documents(target):
+    target.sql("create table t (id int primary key, n numeric(10, 4)); insert into t values (1, 1.25), (2, 2)")
+    target.define(root("t", "id n"))
+    has_ids(target, "1", "2")
+    put_own(target, 900)
+    with target.disabled():
+        target.sql("delete from t where id = 2; alter table t alter n type numeric(24, 1)")
+    expected = {"1": {"id": 1, "n": Decimal("1.3")}, "900": {"id": 900, "own": True}}
+    target.holds("T/", expected)
+    with target.disabled():
+        target.sql("delete from t")
+        target.ask("RESET", "~/admin/etl?configurationName=legacy")
+    has_ids(target, "900")
+    assert "T/900" in verify(target, "--repair").output
+    has_ids(target, "900")
+    assert verify(target, "--repair", "--unknown", "delete").exit_code == 0
+    has_ids(target)
+
+
+def test_a_new_row_does_not_take_a_document_of_the_application(target):
+    target.sql("create table t (id int primary key, n int)")
+    target.define(root("t", "id n"))
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    put_own(target, 900)
+    target.sql("insert into t values (900, 1)")
+    target.becomes(lambda: list(target.failures()), ["T/900"])
+    with target.disabled():
+        target.sql("update t set n = 2; delete from t; insert into t values (1, 1)")
+    target.holds("T/", {"1": {"id": 1, "n": 1}, "900": {"id": 900, "own": True}})
+
+
+def test_another_script_needs_a_choice(target):
+    target.sql("create table t (id int primary key); insert into t values (1)")
+    target.define(root("t", "id"))
+    has_ids(target, "1")
+    with pytest.raises(OSError, match="--keep-position or --restart"):
+        target.define(root("t", "id", Patch="this.n = 5"))
+    target.define(root("t", "id", Patch="this.n = 5"), on_change="restart")
+    target.holds("T/", {"1": {"id": 1, "n": 5}})
 
 
 def test_a_row_that_changes_its_partition_keeps_its_document(target):

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import sqlite3
+import urllib.request
 from urllib.parse import quote
 
 import pytest
@@ -37,6 +38,12 @@ class Db:
 
     def call(self, method, path, body=None, **query):
         return self.client.call(method, database_path(self.name, path, query), body)
+
+    def put_as_ravendb_client(self, path, body):
+        url = f"{self.server_url}/databases/{self.name}{path}"
+        request = urllib.request.Request(url, json.dumps(body).encode(), {"Raven-Client-Version": "7.2"}, method="PUT")
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return json.load(response)
 
     def batch(self, *commands):
         return self.call("POST", "/bulk_docs", {"Commands": commands})
@@ -74,12 +81,17 @@ class Db:
         found = self.call("GET", "/docs", pageSize=100_000)["Results"]
         return {each.pop("@metadata")["@id"]: each for each in found}
 
-    def define(self, string, script, collections=("Orders",), name="task", **fields):
-        """Store a connection string and a task with one script; returns the task as it was sent, with its id."""
+    def define(self, string, script, collections=("Orders",), name="task", replace=False, owns_all=False, **fields):
+        """Store a connection string and a task with one script; returns the task as it was sent, with its id.
+
+        owns_all: define it as RavenDB's clients do, so that it owns its tables with all their columns.
+        """
         self.call("PUT", "/admin/connection-strings", string | {"Name": name})
         transform = {"Name": "s", "Collections": collections, "ApplyToAllDocuments": not collections, "Script": script}
         task = {"EtlType": string["Type"], "Name": name, "ConnectionStringName": name, "Transforms": [transform]}
-        return task | fields | {"TaskId": self.call("PUT", "/admin/etl", task | fields)["TaskId"]}
+        if owns_all:
+            return task | fields | {"TaskId": self.put_as_ravendb_client("/admin/etl", task | fields)["TaskId"]}
+        return task | fields | {"TaskId": self.call("PUT", "/admin/etl", task | fields, replace=replace)["TaskId"]}
 
     def define_sql(self, url, script, *tables, is_insert_only=False, **fields):
         listed = [{"TableName": each, "DocumentIdColumn": "id", "InsertOnlyMode": is_insert_only} for each in tables]

@@ -23,10 +23,13 @@ def target(server):
         yield database
 
 
-def feed(db, target, script, collections=("Orders",)):
+def feed(db, target, script, collections=("Orders",), replace=False):
     """Define an ETL task from `db` to `target` with this script."""
     db.define(
-        {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}, script, collections
+        {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]},
+        script,
+        collections,
+        replace=replace,
     )
 
 
@@ -213,7 +216,7 @@ def test_a_full_target_fails_no_document(db, target):
     target.call("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": 4})
     wait_until(is_full)
     db.put("orders/1")
-    feed(db, target, "")
+    feed(db, target, "", replace=True)
     assert "has reached Limits.MaxSizeInMb" in db.error() and not db.failures()
     target.call("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": 1_000})
     wait_until(lambda: "orders/1" in target.documents())
@@ -256,11 +259,13 @@ def test_an_id_that_moves_to_the_collection_of_another_task_stays_in_the_target(
     db.put("people/1", "Leads")
     if was_copied:
         target.put("people/1", "Leads")
-    db.delete("people/1")
-    db.put("people/1", "Customers")
     string = {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}
     for collection in order:
-        db.define(string, None, (collection,), name=collection)
+        db.define(string, None, (collection,), name=collection, replace=True, Disabled=True)
+    db.delete("people/1")
+    db.put("people/1", "Customers")
+    for collection in order:
+        db.call("POST", "/admin/tasks/state", taskName=collection, type="RavenEtl", disable="false")
         wait_until(lambda name=collection: db.stats(name)["LoadSuccesses"] or db.failures(name))
     wait_until(lambda: not db.failures("Customers"))
     assert target.call("GET", "/docs", id="people/1")["Results"][0]["@metadata"]["@collection"] == "Customers"
@@ -297,13 +302,13 @@ def test_a_filter_does_not_delete_the_originals_of_a_return_task(db, new_db):
     feed(db, branch, None)
     db.settle()
     script = "if (this.done) loadToOrders(this);"
-    feed(branch, db, script)
+    feed(branch, db, script, replace=True)
     assert "sends the same collection back" in branch.error()
     assert list(db.documents()) == list(branch.documents()) == ["orders/1"]
 
     keeping = script + "function deleteDocumentsBehavior() { return false }"
     string = {"Type": "Raven", "Database": db.name, "TopologyDiscoveryUrls": [db.server_url]}
-    branch.define(string, keeping, name="keeping")
+    branch.define(string, keeping, name="keeping", replace=True)
     branch.settle("keeping")
     assert list(db.documents()) == ["orders/1"]
 
@@ -314,7 +319,7 @@ def test_a_new_task_is_stopped_if_the_filter_of_an_older_one_would_delete_its_or
     feed(db, branch, "if (this.site == 'head') loadToOrders(this)")
     db.settle()
     branch.put("orders/branch", site="branch")
-    feed(branch, db, None)
+    feed(branch, db, None, replace=True)
     assert "to both scripts" in branch.error()
     assert sorted(branch.documents()) == ["orders/branch", "orders/head"]
 

@@ -299,3 +299,26 @@ def test_partitions_that_differ_in_case_keep_their_rows_where_folders_do_not(db,
     assert rows(out, "city") == [(city,) for city in cities]
     assert sorted(polars.read_parquet(out / "Orders", hive_partitioning=True)["city"]) == cities
     assert sorted(pandas.read_parquet(out / "Orders")["city"]) == cities
+
+
+def test_no_number_is_rounded_unless_its_column_is_declared_as_double(db, tmp_path):
+    totals = ["0.1234567890123456789", "0.123456789012345678", "0.0012345678901234567", "123456789012345678901234567"]
+    for number, total in enumerate(totals):
+        db.put_text(f"orders/{number}", f'{{"Total": {total}, "@metadata": {{"@collection": "Orders"}}}}')
+    script = "loadToOrders(noPartition(), { total: this.Total })"
+    to_folder(db, tmp_path / "exact", script)
+    declared = [{"TableName": "Orders", "Columns": {"total": "Double"}}]
+    to_folder(db, tmp_path / "double", script, name="double", OlapTables=declared)
+    db.settle()
+    db.settle("double")
+    assert rows(tmp_path / "exact", "total") == [(Decimal(totals[1]),)]
+    assert list(db.failures()) == ["orders/0", "orders/2", "orders/3"]
+    assert rows(tmp_path / "double", "total") == sorted((float(total),) for total in totals)
+
+
+def test_only_the_servers_user_can_read_the_files(db, tmp_path):
+    db.put("orders/1", City="Oslo", Total=1)
+    to_folder(db, tmp_path / "out", BY_CITY)
+    db.settle()
+    paths = [tmp_path / "out", *(tmp_path / "out").rglob("*")]
+    assert {(path.is_dir(), path.stat().st_mode & 0o777) for path in paths} == {(True, 0o700), (False, 0o600)}

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import confluent_kafka
 import pytest
 
+import pynori
 from pynori import limits
 from pynori.client.http import RequestFailed
 from pynori.cluster.state import ClusterState
@@ -260,3 +261,14 @@ def test_an_outbox_deletes_a_document_once_a_slower_task_has_passed_it(db, rabbi
     db.call("POST", "/admin/tasks/state", key=audit["TaskId"], type="SqlEtl", disable="false")
     wait_until(lambda: not db.documents())
     assert sqlite.execute("SELECT id FROM audit") == [("orders/1",)]
+
+
+def test_an_outbox_keeps_a_document_until_the_subscriptions_have_read_it(db, rabbit):
+    db.call("PUT", "/subscriptions", {"Name": "mails", "Query": "from Orders"})
+    db.call("PUT", "/subscriptions", {"Name": "idle", "Query": "from Others"})
+    db.put("orders/1")
+    to_rabbit(db, rabbit.url, "loadToRead({})", Queues=[{"Name": "Read", "DeleteProcessedDocuments": True}])
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    with pynori.open(db.url) as opened:
+        assert [item.id for batch in opened.subscribe("mails", timeout=0) for item in batch.items] == ["orders/1"]
+    wait_until(lambda: not db.documents())

@@ -56,7 +56,10 @@ def test_a_cdc_sink_into_an_encrypted_database(node, folder, postgresql, capfd):
     for client in (writer, reader):
         client.refusal("PUT", f"{BASE}/admin/cdc-sink", task)
         client.refusal("POST", f"{BASE}/admin/etl/retry?configurationName=legacy")
-    task_id = admin.call("PUT", f"{BASE}/admin/cdc-sink", task)["TaskId"]
+    assert "verified TLS" in admin.call("PUT", f"{BASE}/admin/cdc-sink", task, 400)["Message"]
+    task["AllowEtlOnNonEncryptedChannel"] = True
+    admin.refusal("PUT", f"{BASE}/admin/cdc-sink", task)
+    task_id = node.root.call("PUT", f"{BASE}/admin/cdc-sink", task)["TaskId"]
     wait_until(lambda: "not valid JSON" in str(reader.call("GET", f"{BASE}/etl/stats")))
     postgresql.execute("update t set j = '2'")
     wait_until(lambda: [each["j"] for each in reader.call("GET", f"{BASE}/docs?startsWith=T/")["Results"]] == [2, 2])
@@ -99,3 +102,26 @@ def test_the_name_of_a_table_leads_into_no_other_folder(node, folder, tmp_path, 
     define(admin, "Olap", f"to {table}", f"loadTo{table}(noPartition(), {{ n: 1 }})")
     wait_until(lambda: words in json.dumps(admin.call("GET", "/databases/plain/etl/stats")))
     assert not list((folder / table).glob("*.parquet"))
+
+
+@pytest.mark.parametrize(
+    ("options", "status"),
+    [
+        ("sslmode=require", 400),
+        ("sslmode=verify-ca", 400),
+        ("sslmode=verify-ca&sslrootcert=authority.pem", 200),
+        ("sslmode=verify-full", 200),
+    ],
+)
+def test_an_encrypted_database_feeds_only_a_verified_server(node, postgresql, options, status):
+    url = f"postgresql://app@127.0.0.1:{postgresql.server.port}/{postgresql.name}?{options}"
+    node.root.call("PUT", f"{BASE}/admin/connection-strings", {"Name": options, "Type": "Sql", "ConnectionString": url})
+    task = {
+        "EtlType": "Sql",
+        "Name": options,
+        "ConnectionStringName": options,
+        "Disabled": True,
+        "SqlTables": [{"TableName": "t", "DocumentIdColumn": "id"}],
+        "Transforms": [{"Name": "s", "Collections": ["Orders"], "Script": "loadTot({})"}],
+    }
+    node.root.call("PUT", f"{BASE}/admin/etl", task, status)

@@ -263,7 +263,7 @@ def test_a_target_that_is_full_or_refuses_all_rows_fails_no_document(db, request
         with contextlib.suppress(*([pymysql.OperationalError] if "IGNORE" in statement else [])):
             sql.execute(statement.replace("{name}", getattr(sql, "name", "")))
     db.put_all({"a": {}, "b": {}})
-    db.define_sql(sql.url, "loadTot({ v: 1 })", "t")
+    db.define_sql(sql.url, "loadTot({ v: 1 })", "t", replace=True)
     assert error in db.error() and not db.failures() and db.stats()["LagDocuments"] == 2
 
 
@@ -416,9 +416,10 @@ def test_an_update_gives_sqlite_the_defaults_of_an_insertion(db, sqlite):
     sqlite.execute(f"CREATE TABLE t (id text PRIMARY KEY, {columns})")
     sqlite.execute("INSERT INTO t (id) VALUES ('a')")
     inserted = rows(sqlite, "t")
-    sqlite.execute("UPDATE t SET c0 = 0, c1 = 0")
+    db.put("a", **{f"c{index}": 0 for index in range(len(defaults))})
+    db.define_sql(sqlite.url, "loadTot(this)", "t", replace=True)
+    db.settle()
     db.put("a")
-    db.define_sql(sqlite.url, "loadTot(this)", "t")
     db.settle()
     assert rows(sqlite, "t") == inserted and not db.failures()
 
@@ -625,9 +626,7 @@ def test_a_key_that_its_column_rounds_does_not_cascade(db, request, kind):
         assert "Round the value" in db.failures()["a"]
 
 
-@pytest.mark.parametrize(
-    ("id_type", "id"), [("int", "7"), ("double", "1e3"), ("date", "2024-03-01"), ("date", "2024/3/1")]
-)
+@pytest.mark.parametrize(("id_type", "id"), [("int", "7"), ("double", "1000.5"), ("date", "2024-03-01")])
 def test_an_id_that_only_begins_like_a_stored_one_deletes_nothing(db, mariadb, id_type, id):
     mariadb.execute(f"CREATE TABLE t (id {id_type} PRIMARY KEY, n int)")
     db.put(id, n=1)
@@ -656,12 +655,14 @@ def test_an_id_that_moves_to_the_collection_of_another_task_keeps_its_new_row(db
     for table in ("people", "leads"):
         sql.execute(f"CREATE TABLE {table} (id varchar(20) PRIMARY KEY, kind varchar(20))")
         sql.execute(f"INSERT INTO {table} VALUES ('p/1', 'lead')")
+    script = "loadTopeople({ kind: 'lead' }); loadToleads({ kind: 'lead' })"
+    db.define_sql(sql.url, script, "people", "leads", collections=["Leads"], name="old", replace=True, Disabled=True)
     db.put("p/1", "Leads")
     db.delete("p/1")
     db.put("p/1", "Customers")
-    db.define_sql(sql.url, "loadTopeople({ kind: 'customer' })", "people", collections=["Customers"], name="new")
+    script = "loadTopeople({ kind: 'customer' })"
+    db.define_sql(sql.url, script, "people", collections=["Customers"], name="new", replace=True)
     db.settle("new")
-    script = "loadTopeople({ kind: 'lead' }); loadToleads({ kind: 'lead' })"
-    db.define_sql(sql.url, script, "people", "leads", collections=["Leads"], name="old")
+    db.call("POST", "/admin/tasks/state", taskName="old", type="SqlEtl", disable="false")
     wait_until(lambda: not rows(sql, "leads"))
     assert rows(sql, "people") == [("p/1", "customer")]

@@ -32,7 +32,7 @@ def test_an_update_keeps_the_position_and_a_reset_does_not(db, table):
     task = db.define_sql(table.url, COPY, "t")
     db.settle()
     task["Transforms"][0]["Script"] = "loadTot({ n: this.N * 10 })"
-    updated = db.call("PUT", "/admin/etl", task, id=task["TaskId"])["TaskId"]
+    updated = db.call("PUT", "/admin/etl", task, id=task["TaskId"], onChange="keep")["TaskId"]
     db.put("orders/2", N=2)
     db.settle()
     assert updated > task["TaskId"] and numbers(table) == [1, 20]
@@ -125,7 +125,8 @@ def test_a_restart_a_trial_restore_and_a_dump(serve, command_line, table, tmp_pa
         backup, dump = next((tmp_path / "backups").rglob("*.pynori-full-backup")), tmp_path / "all.ravendbdump"
         restored = command_line("restore", str(backup), f"{server.url}/Trial")
         assert "SqlEtl task 'task'" in restored.stderr + restored.stdout
-        assert command_line("export", "--url", server.url, "--database", db.name, "--output", str(dump)).returncode == 0
+        export = ("export", "--url", server.url, "--database", db.name, "--output", str(dump), "--include-secrets")
+        assert command_line(*export).returncode == 0
         Db(server.url, "Imported")
         imported = command_line("import", str(dump), "--url", server.url, "--database", "Imported")
         assert imported.returncode == 0, imported.stderr
@@ -188,7 +189,7 @@ def test_rights_folders_and_encryption(certificates, tmp_path):
         assert "hunter2" not in json.dumps(shown) and "postgresql://" in json.dumps(shown)
 
         (tmp_path / "root/link").unlink()
-        assert "not reached by TLS" in admin.call("PUT", "/databases/vault/admin/etl", task, 400)["Message"]
+        assert "not reached by verified TLS" in admin.call("PUT", "/databases/vault/admin/etl", task, 400)["Message"]
         admin.refusal("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})
         node.root.call("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})
 
@@ -200,7 +201,7 @@ def test_the_command_keeps_the_tables_of_a_task_those_of_its_script(db, table):
     table.execute("CREATE TABLE u (document text, n integer)")
     assert "loads to (t), got 'ts'" in run("create", COPY, "--to", table.url, "--table", "ts:id").output
     assert run("create", COPY, "--to", table.url).exit_code == 0
-    assert run("update", f"{COPY}; loadTou({{ n: 2 }})", "--table", "u:document").exit_code == 0
+    assert run("update", f"{COPY}; loadTou({{ n: 2 }})", "--table", "u:document", "--keep-position").exit_code == 0
     db.put("orders/1", N=1)
     wait_until(lambda: table.execute("SELECT * FROM u") == [("orders/1", 2)])
     assert numbers(table) == [1]

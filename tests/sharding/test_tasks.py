@@ -63,9 +63,9 @@ def test_etl_loads_from_other_shards_and_adds_up_its_failures(cluster, db, plain
 
 
 def test_etl_refuses_to_read_what_it_writes(db):
-    things(db, range(6))
     connect_to(db, db)
     define_etl(db, "")
+    things(db, range(6))
     wait_until(lambda: "the database itself" in (statistics(db)["Error"] or ""))
 
 

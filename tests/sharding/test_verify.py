@@ -36,7 +36,7 @@ def test_reports_and_repairs_are_those_of_an_unsharded_database(cluster, pair):
     for db in pair:
         with cluster.database() as target:
             send_and_spoil(db, target)
-            listed = json.loads(run("etl", "verify", address(db), "etl", "--json").stdout)
+            listed = json.loads(run("etl", "verify", address(db), "etl", "--json", code=7).stdout)
             repaired = db.finish(start(db, Repair=True, Unknown="delete"))
             reports.append((in_order(listed), in_order(repaired)))
             assert (repaired["Outcome"], repaired["Repaired"]) == ("Equal", 20)

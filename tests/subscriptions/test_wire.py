@@ -162,6 +162,7 @@ def test_a_worker_needs_its_database_for_as_long_as_it_is_connected(certificates
         connected(node.user(other="Admin"), b"AuthorizationFailed").close()
         reader = node.user(db="Read")
         reader.call("DELETE", f"{DB}/subscriptions?taskName=s", status=403)
+        node.root.call("POST", f"{DB}/subscriptions/update", {"Name": "s", "Consumers": [reader.thumbprint]}, 201)
         with closing(connected(reader, b"EndOfBatch")) as worker, suppress(ConnectionError, ssl.SSLError):
             node.edit(reader, other="Read")
             while worker.recv(100):

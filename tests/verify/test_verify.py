@@ -119,14 +119,14 @@ def test_a_script_that_would_write_to_the_source_of_its_own_collection_is_stoppe
     sink.becomes(lambda: list(sink.documents("T/")), ["1"])
     tables = [{"TableName": "t", "DocumentIdColumn": "doc"}]
     string = {"Type": "Sql", "ConnectionString": postgresql.url}
-    db.define(string, "if (this.edited) loadTot({ n: this.n })", ["T"], name="back", SqlTables=tables)
+    db.define(string, "if (this.edited) loadTot({ n: this.n })", ["T"], name="back", SqlTables=tables, replace=True)
     assert "each would overwrite the other's changes" in db.error("back")
     assert postgresql.execute("SELECT n FROM t") == [(1,)]
 
     postgresql.execute("CREATE SCHEMA reports; CREATE TABLE reports.t (doc text, n int)")
     separator = "&" if "?" in postgresql.url else "?"
     string = {"Type": "Sql", "ConnectionString": f"{postgresql.url}{separator}options=-csearch_path%3Dreports"}
-    db.define(string, "loadTot({ n: this.n })", ["T"], name="reports", SqlTables=tables)
+    db.define(string, "loadTot({ n: this.n })", ["T"], name="reports", SqlTables=tables, replace=True)
     db.settle("reports")
     assert postgresql.execute("SELECT n FROM reports.t") == [(1,)]
 
@@ -139,7 +139,7 @@ def test_rows_that_a_repair_removes_by_a_cascade_are_reported(db, sql):
     sql.execute("INSERT INTO t VALUES ('stranger', NULL)")
     db.put("orders/1", up="stranger")
     url = f"{sql.url}?foreign_keys=on" if sql.url.startswith("sqlite") else sql.url
-    db.define_sql(url, "loadTot({ up: this.up })", "t")
+    db.define_sql(url, "loadTot({ up: this.up })", "t", replace=True)
     db.settle()
     report = verify(db, "--repair", "--unknown", "delete", "--wait", "1")
     assert report["ById"]["stranger"]["IsRepaired"]
@@ -154,7 +154,7 @@ def test_rows_are_compared_as_the_target_converts_them_and_repaired(db, sql):
     )
     sql.execute("CREATE TABLE items (id varchar(50), n integer, note varchar(50) DEFAULT 'none')")
     db.put_all({f"orders/{n}": {"price": 1_234_567.891 + n, "lines": [1, 2, 2], "draft": n == 5} for n in range(30)})
-    db.define_sql(sql.url, ORDERS, "orders", "items")
+    db.define_sql(sql.url, ORDERS, "orders", "items", owns_all=True)
     db.delete("orders/29")
     db.settle()
     sql.execute("UPDATE orders SET own = 8")
@@ -215,9 +215,16 @@ def test_a_repair_spares_other_tasks_and_repeats_no_inserted_rows(db, sqlite):
     sqlite.execute("CREATE TABLE log (id text, n integer)")
     db.put_all({"orders/1": {"n": 1}, "orders/2": {"n": 2}})
     db.put("quotes/1", "Quotes", n=3)
-    db.define_sql(sqlite.url, COPY, "t")
-    db.define_sql(sqlite.url, COPY, "t", name="quotes", collections=["Quotes"])
-    db.define_sql(sqlite.url, "loadTolog({ n: this.n }); loadTolog({ n: 0 })", "log", name="log", is_insert_only=True)
+    db.define_sql(sqlite.url, COPY, "t", replace=True)
+    db.define_sql(sqlite.url, COPY, "t", name="quotes", collections=["Quotes"], replace=True)
+    db.define_sql(
+        sqlite.url,
+        "loadTolog({ n: this.n }); loadTolog({ n: 0 })",
+        "log",
+        name="log",
+        is_insert_only=True,
+        replace=True,
+    )
     for name in ("task", "quotes", "log"):
         db.settle(name)
     assert verify(db, "--repair", "--unknown=ignore")["Differences"] == []
@@ -236,6 +243,7 @@ def test_a_repair_keeps_the_rows_of_ids_that_their_column_changes(db, sql):
     db.put_all({"007": {"n": 1}, "008": {"n": 2}})
     db.define_sql(sql.url, COPY, "t")
     db.settle()
+    sql.execute("INSERT INTO t VALUES (7, 1), (8, 2)")  # as earlier releases have written them
     report = verify(db, "--repair", "--unknown=delete")
     assert report["Outcome"] == "Incomplete" and "changes ids" in unrepaired(report)["7"]
     assert sorted(sql.execute("SELECT * FROM t")) == [(7, 1), (8, 2)]
@@ -245,8 +253,8 @@ def test_a_repair_spares_a_task_that_spells_the_address_otherwise(db, sqlite):
     sqlite.execute("CREATE TABLE t (id text, n integer)")
     db.put("quotes/1", "Quotes", n=2)
     db.put("people/1", "People")
-    db.define_sql(sqlite.url, COPY, "t")
-    db.define_sql("/./".join(sqlite.url.rsplit("/", 1)), COPY, "t", name="quotes", collections=["Quotes"])
+    db.define_sql(sqlite.url, COPY, "t", replace=True)
+    db.define_sql("/./".join(sqlite.url.rsplit("/", 1)), COPY, "t", name="quotes", collections=["Quotes"], replace=True)
     db.settle("quotes")
     sqlite.execute("INSERT INTO t VALUES ('people/1', 1)")
     assert "another script" in unrepaired(verify(db, "--repair", "--unknown=delete"))["quotes/1"]
@@ -256,8 +264,8 @@ def test_a_repair_spares_a_task_that_spells_the_address_otherwise(db, sqlite):
 def test_the_row_of_a_deleted_document_is_extra_beside_another_task(db, sqlite):
     sqlite.execute("CREATE TABLE t (id text, n integer)")
     db.put("orders/1", n=1)
-    db.define_sql(sqlite.url, COPY, "t")
-    db.define_sql(sqlite.url, COPY, "t", name="old", Disabled=True)
+    db.define_sql(sqlite.url, COPY, "t", replace=True)
+    db.define_sql(sqlite.url, COPY, "t", name="old", Disabled=True, replace=True)
     db.delete("orders/1")
     db.settle()
     sqlite.execute("INSERT INTO t VALUES ('orders/1', 1)")
@@ -278,7 +286,7 @@ def test_a_value_that_the_source_has_erased_is_not_equal(db, sql, script):
         " tier varchar(20) NOT NULL DEFAULT 'it''s 5%', at timestamp NULL DEFAULT CURRENT_TIMESTAMP)"
     )
     db.put_all({f"orders/{number}": {"name": "a", "phone": "123", "n": 2, "tier": "gold"} for number in (1, 2, 3)})
-    db.define_sql(sql.url, script, "t")
+    db.define_sql(sql.url, script, "t", owns_all=True)
     db.settle()
     db.put_all({"orders/1": {"name": "a"}, "orders/2": {"name": "a"}})
     db.settle()
@@ -300,7 +308,7 @@ def test_columns_that_a_replaced_row_loses_are_not_equal(db, sql):
         " twice integer GENERATED ALWAYS AS (n * 2) STORED, at timestamp NULL DEFAULT CURRENT_TIMESTAMP)"
     )
     db.put_all({f"orders/{number}": {"n": number} for number in (1, 2, 3)})
-    db.define_sql(sql.url, COPY, "t")
+    db.define_sql(sql.url, COPY, "t", owns_all=True)
     db.settle()
     report = verify(db)
     assert report["Outcome"] == "Equal" and "constant default: t.at" in report["Notes"][0]
@@ -316,7 +324,7 @@ def test_only_the_replaced_rows_of_a_table_count_as_reset(db, sql):
     sql.execute(f"CREATE TABLE t (number {number} PRIMARY KEY, id varchar(40), n integer, phone text)")
     sql.execute("CREATE TABLE children (parent integer, FOREIGN KEY (parent) REFERENCES t (number))")
     db.put_all({"orders/1": {"lines": [1]}, "orders/2": {"lines": [1, 2]}})
-    db.define_sql(sql.url, "for (const n of this.lines) loadTot({ n })", "t")
+    db.define_sql(sql.url, "for (const n of this.lines) loadTot({ n })", "t", owns_all=True)
     db.settle()
     report = verify(db)
     assert report["Outcome"] == "Equal" and "constant default: t.number." in report["Notes"][0]
@@ -338,7 +346,7 @@ def test_a_column_that_a_trigger_fills_in_a_replaced_row_is_named_in_a_note(db, 
     in_mysql = "CREATE TRIGGER fill BEFORE INSERT ON t FOR EACH ROW SET NEW.mark = 1"
     sql.execute(triggers.get(sql.url.partition(":")[0], in_mysql))
     db.put_all({"orders/1": {"n": 1}})
-    db.define_sql(sql.url, COPY, "t")
+    db.define_sql(sql.url, COPY, "t", owns_all=True)
     db.settle()
     report = verify(db)
     assert report["Outcome"] == "Equal" and "constant default: t.mark." in report["Notes"][0]
@@ -596,8 +604,8 @@ def test_a_repair_deletes_no_document_that_is_not_reported(db, new_db):
     copy = new_db()
     db.put("orders/1", lines=[1])
     db.put("quotes/1", "Quotes")
-    define_copy(db, copy, "loadToOrders({}); for (const n of this.lines) loadToLines({ n })")
-    define_copy(db, copy, "loadToOrders({})", name="quotes", collections=["Quotes"])
+    define_copy(db, copy, "loadToOrders({}); for (const n of this.lines) loadToLines({ n })", replace=True)
+    define_copy(db, copy, "loadToOrders({})", name="quotes", collections=["Quotes"], replace=True)
     db.settle()
     db.settle("quotes")
     copy.put("invoices/8", "Invoices")

@@ -10,6 +10,7 @@ the batch in halves repeatedly.
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from pynori.documents.kinds import Kind
 from pynori.documents.stream.readers import Departure
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.folders import Folders
+from pynori.etl.ownership import Owned
 from pynori.etl.script import LOAD, Entry, Failed, Script
 from pynori.etl.source import Change, is_possible_id
 from pynori.runtime.net.sockets import ClientTls
@@ -83,6 +85,7 @@ class Setting:
     string: the definition of the connection string.
     identity: a string that is unique to the script, and changes each time the script is reset.
     url: the URL of the first node.
+    read_owned: returns what the task owns at present, or None if that is everything. Any thread may call it.
     """
 
     database: Database
@@ -94,6 +97,7 @@ class Setting:
     identity: str = ""
     url: str = ""
     node_urls: tuple[str, ...] = ()  # of all nodes of the cluster
+    read_owned: Callable[[], Owned | None] = lambda: None
 
     @property
     def database_name(self) -> str:
@@ -111,6 +115,7 @@ class Target(ABC):
 
     needs_script: ClassVar[bool] = True
     is_raw: ClassVar[bool] = True  # Whether the target takes the fields of loaded objects as undecoded JSON.
+    replaces_data: ClassVar[bool] = False  # it overwrites and deletes, so the task has to own what it writes to
     has_cascades: ClassVar[bool] = False  # a deletion can reach what another script has loaded
     takes_deletions = True
     batch_items: ClassVar[tuple[int, int]] = limits.ETL_FIRST_BATCH_ITEMS, limits.ETL_BATCH_ITEMS  # at first, at most
@@ -152,6 +157,12 @@ class Target(ABC):
         """Return the target's address for display, without passwords. It never raises."""
 
     @classmethod
+    def is_same_target(cls, first: Definition, second: Definition) -> bool:
+        """Return whether two connection strings lead to the same data, perhaps with another login."""
+        first_address, second_address = (re.sub(r"^\w+://([^/]*@)?", "", cls.address(s)) for s in (first, second))
+        return first_address == second_address
+
+    @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:
         """Return the fields about the destination that RavenDB shows for a task of this kind."""
         return {}
@@ -159,7 +170,7 @@ class Target(ABC):
     @classmethod
     @abstractmethod
     def is_encrypted(cls, string: Definition) -> bool:
-        """Return whether the connection string sends the data over TLS."""
+        """Return whether the connection string sends the data over TLS, to a server whose certificate is verified."""
 
     @classmethod
     @abstractmethod
@@ -178,6 +189,13 @@ class Target(ABC):
     @abstractmethod
     def open(self) -> None:
         """Connect, unless it is connected. Raises: PynoriError."""
+
+    def claims(self, entries: Sequence[Entry]) -> Owned:
+        """Return what the task has to record as its own before it writes these entries (see `ownership.py`).
+
+        Raises: Conflict if the target has other data there; PynoriError.
+        """
+        return {}
 
     @abstractmethod
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:

@@ -191,6 +191,22 @@ class Dialect(ABC):
                     return True
         return False
 
+    def first_ids(self, relation: Relation) -> list[Any]:
+        """Return the id of one row of a table, or nothing if no row has one."""
+        id = self._name(relation.id_column)
+        self._cursor.execute(f"SELECT {id} FROM {self._escaped(relation.quoted)} WHERE {id} IS NOT NULL LIMIT 1", [])
+        return [value for (value,) in self._cursor.fetchall()]
+
+    def has_values(self, relation: Relation, layout: Layout, ids: Sequence[str], column: Column, default: str) -> bool:
+        """Return whether some row of these documents has another value in a column than its default, given as SQL."""
+        differs = self._differs(column, layout, self._escaped(default))
+        for condition, parameters in self._matching(relation, ids):
+            statement = f"SELECT 1 FROM {self._escaped(relation.quoted)} WHERE {differs} AND {condition} LIMIT 1"
+            self._cursor.execute(statement, parameters)
+            if self._cursor.fetchall():
+                return True
+        return False
+
     def greatest(self, relation: Relation, column: Column) -> Any:
         self._cursor.execute(f"SELECT max({self._name(column)}) FROM {self._escaped(relation.quoted)}", [])
         return self._cursor.fetchall()[0][0]
@@ -267,6 +283,10 @@ class Dialect(ABC):
 
     @abstractmethod
     def _begin(self) -> None: ...
+
+    @abstractmethod
+    def _differs(self, column: Column, layout: Layout, default: str) -> str:
+        """Return the condition that a column does not have the value of its constant default."""
 
     def _refusal(self, error: Exception) -> Refused:
         """Return what an error means for the documents. Raises the error again if it is an outage."""
@@ -423,6 +443,11 @@ class PostgreSql(Dialect):
             f" SET CONSTRAINTS ALL DEFERRED; SELECT pg_advisory_xact_lock({key})"
         )
 
+    def _differs(self, column: Column, layout: Layout, default: str) -> str:
+        """Compare the strings, since some types have no equality."""
+        type = self._escaped(column.rounding_type or layout.attributes[column.name].cast or column.type)
+        return f"{self._name(column)}::text IS DISTINCT FROM CAST(({default}) AS {type})::text"
+
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
         yield f"{self._name(relation.id_column)} = ANY(%s)", [_strings(ids)]
 
@@ -524,6 +549,10 @@ class MySql(Dialect):
             else:
                 yield condition, [self._comparable_id(column, id) for id in part]
 
+    def _differs(self, column: Column, layout: Layout, default: str) -> str:
+        name = self._name(column)
+        return f"{name} IS NOT NULL" if default == "NULL" else f"NOT {name} <=> DEFAULT({name})"
+
     def _comparable_id(self, column: Column, id: str) -> str | Decimal | None:
         """Return an id as a parameter, or None, which equals nothing, if the column's type cannot read all of it."""
         if _MYSQL_NUMBER_TYPE.match(column.type):
@@ -572,6 +601,9 @@ class Sqlite(Dialect):
     def _begin(self) -> None:
         self._cursor.execute("BEGIN IMMEDIATE")
         self._cursor.execute("PRAGMA defer_foreign_keys = ON")
+
+    def _differs(self, column: Column, layout: Layout, default: str) -> str:
+        return f"{self._name(column)} IS NOT ({default})"
 
     def _value(self, value: Any, column: Column) -> Any:
         """Return a value as a parameter.

@@ -10,7 +10,8 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
-from typing import Any, Final
+from functools import cache, partial
+from typing import Any, Final, TypeVar
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
@@ -22,6 +23,7 @@ from pynori.documents.handovers import Handovers
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition, Transform
+from pynori.etl.ownership import Owned, other_data, unclaimed
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
@@ -40,6 +42,8 @@ _FAULTS: Final = (
     _MISSING_DOCUMENT, _COLLECTION_MISMATCH, "SchemaValidationException", "ArgumentException",
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
+_NO_DOCUMENT: Final = "@no-document"
+Shape = TypeVar("Shape")
 LISTED_IDS: Final = 1_024  # in one response
 # If so many documents fail with an unknown error and none is accepted, the target is taken to have an outage.
 DOUBTFUL_DOCUMENTS_MAX: Final = 8
@@ -75,6 +79,14 @@ class _Listing(msgspec.Struct, rename="pascal"):
     results: list[_ListedDocument]
 
 
+class _Statistics(msgspec.Struct, rename="pascal"):
+    collections: dict[str, int]  # the number of documents in each
+
+
+class _Lookup(msgspec.Struct, rename="pascal"):
+    results: list[_ListedDocument | None]
+
+
 class DocumentTarget(HalvingTarget):
     """Sends the commands of a script to another database's `/bulk_docs`.
 
@@ -84,6 +96,7 @@ class DocumentTarget(HalvingTarget):
     """
 
     needs_script = False
+    replaces_data = True
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
@@ -114,6 +127,13 @@ class DocumentTarget(HalvingTarget):
         urls = string.get("TopologyDiscoveryUrls") or []
         first = next(iter(urls), None)
         return {"DestinationDatabase": string.get("Database"), "DestinationUrl": first, "TopologyDiscoveryUrls": urls}
+
+    @classmethod
+    def is_same_target(cls, first: Definition, second: Definition) -> bool:
+        """Return whether two connection strings name the same database, and share a node of its cluster."""
+        old_urls, new_urls = (set(map(without_users, s.get("TopologyDiscoveryUrls") or ())) for s in (first, second))
+        is_same_name = to_lower(str(first.get("Database"))) == to_lower(str(second.get("Database")))
+        return is_same_name and bool(old_urls & new_urls)
 
     @classmethod
     def is_encrypted(cls, string: Definition) -> bool:
@@ -153,6 +173,26 @@ class DocumentTarget(HalvingTarget):
         if self._client is not None:
             self._client.close()
         self._client = None
+
+    def claims(self, entries: Sequence[Entry]) -> Owned:
+        """Claim the collections that the script writes to. One that reads all claims each when it first meets it."""
+        transform = self.setting.transform
+        names = transform.loaded() or list(transform.collections) or [change.collection for change, _ in entries]
+        if not names:
+            names = [name for name in self.setting.database.collection_etags() if self._source.has(name)]
+        new_names = {to_lower(name) for name in unclaimed(self.setting.read_owned(), names)}
+        if not new_names:
+            return {}
+        counts = self._read(_Statistics, "/collections/stats", {}).collections
+        for name, count in counts.items():
+            if count and to_lower(name) in new_names:
+                listing = self._read(
+                    _Listing, "/collections/docs", {"name": name, "pageSize": 1, "metadataOnly": "true"}
+                )
+                for document in listing.results:
+                    address = self.address(self.setting.string)
+                    raise other_data(address, f"{count:,} documents in '{name}'", document.metadata.id)
+        return dict.fromkeys(new_names, ())
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries, and return those that failed.
@@ -217,11 +257,18 @@ class DocumentTarget(HalvingTarget):
         """
         with closing(self.setting.database.wide_snapshot()) as snapshot:
             encoded, uploads, size_bytes = list[bytes](), list[Command](), 0
+            foreign_keys = cache(partial(self._foreign_keys, entries))
             for entry in entries:
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
                     self._send(snapshot, encoded, uploads, entries)
                     size_bytes = 0
                 for command in self._commands_to_send(snapshot, entry):
+                    if (
+                        command["Type"] == "DELETE"
+                        and command["Id"] == entry[0].id
+                        and key_of(command["Id"]) in foreign_keys()
+                    ):
+                        continue
                     if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(encoded) == limits.BATCH_COMMANDS_MAX // 2:
                         self._send(snapshot, encoded, uploads, entries)
                         size_bytes = 0
@@ -248,21 +295,39 @@ class DocumentTarget(HalvingTarget):
 
     def head_pages(self, prefix: str, page_size: int = LISTED_IDS) -> Iterator[list[Head]]:
         """Yield the id and the collection of each document of the target with this prefix. Raises: Unavailable."""
-        self.open()
-        assert self._client is not None
         query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": page_size}
         while True:
             jobs.check()
-            try:
-                response = self._client.request("GET", database_path(self._name, "/docs", query))
-                heads = [listed.metadata for listed in msgspec.json.decode(response, type=_Listing).results]
-            except _NO_RESPONSE as error:
-                reason = str(error).partition("\n")[0]
-                raise Unavailable(f"cannot read from {self.address(self.setting.string)}: {reason}") from None
+            heads = [listed.metadata for listed in self._read(_Listing, "/docs", query).results]
             if not heads:
                 return
             query["startAfter"] = heads[-1].id
             yield heads
+
+    def _read(self, shape: type[Shape], path: str, query: dict[str, object], body: object = None) -> Shape:
+        """Return a response of the target database. With a body, the request is a POST. Raises: Unavailable."""
+        self.open()
+        assert self._client is not None
+        try:
+            if body is None:
+                response = self._client.request("GET", database_path(self._name, path, query))
+            else:
+                response = self._client.request("POST", database_path(self._name, path, query), encode(body))
+            return msgspec.json.decode(response, type=shape)
+        except _NO_RESPONSE as error:
+            reason = str(error).partition("\n")[0]
+            raise Unavailable(f"cannot read from {self.address(self.setting.string)}: {reason}") from None
+
+    def _foreign_keys(self, entries: Sequence[Entry]) -> set[bytes]:
+        """Return the keys of those ids of the entries that the target has in a collection which is not the task's."""
+        owned = self.setting.read_owned()
+        if owned is None:
+            return set()
+        ids = list(dict.fromkeys(change.id for change, _ in entries))
+        # A single id that is missing would give 404.
+        lookup = self._read(_Lookup, "/docs", {"metadataOnly": "true"}, {"Ids": [*ids, _NO_DOCUMENT]})
+        heads = (document.metadata for document in lookup.results if document is not None)
+        return {key_of(head.id) for head in heads if unclaimed(owned, [head.collection])}
 
     def _commands_to_send(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
         """Yield the commands of an entry, changed so that they leave alone what other source documents have loaded."""

@@ -65,7 +65,9 @@ class Kafka(Broker):
 
     @classmethod
     def is_encrypted(cls, settings: Definition) -> bool:
-        return _options_of(settings).get("security.protocol", "").lower() in ("ssl", "sasl_ssl")
+        options = _options_of(settings)
+        is_verified = options.get("enable.ssl.certificate.verification", "true").lower() in ("true", "t", "1")
+        return is_verified and options.get("security.protocol", "").lower() in ("ssl", "sasl_ssl")
 
     def obstacle(self) -> str:
         return self._trouble

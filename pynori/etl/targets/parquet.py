@@ -259,7 +259,8 @@ class ParquetTarget(Target):
         if self._format > 1 and table not in tables:
             task_columns = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
             tables = tables | {table: task_columns | self._declared.get(to_lower(table), {})}
-        grown = parquet_columns.with_row(tables, table, row, widens=self._format == 1)
+        declared = self._declared.get(to_lower(table), {})
+        grown = parquet_columns.with_row(tables, table, row, widens=self._format == 1, declared=declared)
         if self._format > 1 and self._is_shard and (added := grown[table].keys() - tables[table].keys()):
             reason = f"the column '{min(added)[:60]}' of '{table}' must be declared, because the database is sharded"
             raise Refused(reason, TRANSFORMATION)

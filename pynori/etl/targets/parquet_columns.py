@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from datetime import UTC, datetime
 from decimal import Context, Decimal
 from typing import Any, BinaryIO, Final
@@ -32,17 +32,30 @@ _DECIMAL_STEP, _DECIMAL_MIN, _DECIMALS = Decimal("1e-18"), Decimal("1e-9"), Cont
 _NAME_SIZE_MAX: Final = 255
 
 
-def with_row(tables: dict[str, Types], table: str, row: Row, widens: bool) -> dict[str, Types]:
+def with_row(
+    tables: dict[str, Types], table: str, row: Row, widens: bool, declared: Collection[str]
+) -> dict[str, Types]:
     """Return the column types of all tables after a row is added to `table`. Raises: Refused.
 
     The argument `tables` is not modified.
 
     widens: a numeric column has the narrowest type that holds its values so far. Otherwise no type ever changes.
+    declared: the columns whose types the user has chosen. Only such a DOUBLE column may round a number.
     """
     types = tables.get(table, {})
     for name, value in row.items():
         column_type = types.get(name)
-        if value is None or column_type == STRING or (value_type := _type_of(value)) == column_type:
+        if value is None or column_type == STRING:
+            continue
+        value_type = _type_of(value)
+        is_double = DOUBLE in (value_type, column_type) and value_type in _NUMBERS
+        if is_double and name not in declared and not _is_double(value):
+            raise Refused(
+                f"the column '{name[:60]}' of '{table}' would round {str(value)[:60]}. Round it in the script, or "
+                "declare the column as String or Double.",
+                TRANSFORMATION,
+            )
+        if value_type == column_type:
             continue
         if column_type is None:
             # A type that can never change must allow for later fractions.
@@ -148,8 +161,15 @@ def _type_of(value: Any) -> str:
     if isinstance(value, int) and -(2**63) <= value < 2**63:
         return INTEGER
     if isinstance(value, int | Decimal):
-        return DECIMAL if not value or _DECIMAL_MIN <= Decimal(value).copy_abs() < 2**64 else DOUBLE
+        is_tiny = 0 < Decimal(value).copy_abs() < _DECIMAL_MIN and _is_double(value)
+        return DECIMAL if _holds(DECIMAL, value) and not is_tiny else DOUBLE
     return TIMESTAMP if isinstance(value, str) and _time_of(value) else STRING
+
+
+def _is_double(number: int | Decimal) -> bool:
+    """Return whether a number reads back from a double, either exactly or by its shortest digits."""
+    double = float(Decimal(number))
+    return number in (Decimal(repr(double)), Decimal(double))
 
 
 def _holds(type: str, number: int | Decimal) -> bool:

@@ -20,6 +20,7 @@ from pynori.documents.contents import read_content
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition, Transform
+from pynori.etl.ownership import Owned, other_data, unclaimed
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
 from pynori.etl.targets.base import (
     HELD_DELETION,
@@ -36,12 +37,13 @@ from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
 from pynori.etl.targets.sql_cascades import Cascades, UnsentChanges
 from pynori.etl.targets.sql_catalogs import PostgreSqlCatalog
 from pynori.etl.targets.sql_faults import Duplicate
+from pynori.etl.targets.sql_ids import respelt_ids
 from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, TargetTable
 from pynori.letters import to_lower
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import Kind, SqlAddress, parse_address
-from pynori.sql.connections import quote_name, require_driver
+from pynori.sql.connections import quote_name, require_driver, sql_errors
 
 # The rows for one table, grouped by the names of their fields. A group is two lists: document ids, and their rows.
 Rows = dict[tuple[str, ...], Group]
@@ -70,6 +72,7 @@ class SqlTarget(HalvingTarget):
     """
 
     is_raw = False
+    replaces_data = True
     has_cascades = True
     dialects: ClassVar[Mapping[Kind, Callable[[SqlAddress, str], Dialect]]] = DIALECTS
 
@@ -141,6 +144,16 @@ class SqlTarget(HalvingTarget):
         return {"DestinationServer": None, "DestinationDatabase": None}
 
     @classmethod
+    def is_same_target(cls, first: Definition, second: Definition) -> bool:
+        with suppress(InvalidArgument):
+            old, new = (
+                (address.location, address.options.get("search_path"), address.options.get("options"))
+                for address in map(_address_of, (first, second))
+            )
+            return old == new
+        return first.get("ConnectionString") == second.get("ConnectionString")
+
+    @classmethod
     def port(cls, string: Definition) -> str:
         """Return the port of the server, or "" for the usual one."""
         with suppress(InvalidArgument):
@@ -151,7 +164,7 @@ class SqlTarget(HalvingTarget):
     @classmethod
     def is_encrypted(cls, string: Definition) -> bool:
         with suppress(InvalidArgument):
-            return _address_of(string).options.get("sslmode") in ("require", "verify-ca", "verify-full")
+            return _address_of(string).verifies_server
         return False
 
     @classmethod
@@ -168,6 +181,37 @@ class SqlTarget(HalvingTarget):
         self._relations = {}
         if dialect is not None:
             dialect.close()
+
+    def claims(self, entries: Sequence[Entry]) -> Owned:
+        owned = self.setting.read_owned()
+        if owned is None:
+            return {}
+        fields: dict[str, set[str]] = {}
+        for name, names in {(load.name, tuple(load.fields)) for _, loads in entries for load in loads}:
+            fields.setdefault(to_lower(name), set()).update(map(to_lower, names))
+        claims = {}
+        for table in (table for table in self._tables if not table.is_insert_only):
+            name = to_lower(table.name)
+            recorded = owned.get(name, ())
+            new_fields = set() if recorded is None else fields.get(name, set()).difference(recorded, [METADATA])
+            is_new = bool(unclaimed(owned, [name]))
+            if new_fields or is_new:
+                columns = self._columns_to_claim(table, new_fields, is_new)
+                if columns or is_new:
+                    claims[name] = columns
+        return claims
+
+    def _columns_to_claim(self, table: Table, fields: set[str], must_be_empty: bool) -> list[str]:
+        """Return those fields for which a table has columns. Raises: Conflict, SqlFailed."""
+        self.open()
+        assert self._dialect is not None
+        self._relations = {}  # a table may have been altered
+        with sql_errors(self._dialect.address, "cannot read from"):
+            relation = self._relation(table)
+            example_ids = self._dialect.first_ids(relation) if must_be_empty else ()
+        if example_ids:
+            raise other_data(str(self._dialect.address), f"rows in the table '{table.name}'", example_ids[0])
+        return sorted(fields & relation.columns.keys())
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries, and return those that failed.
@@ -264,8 +308,19 @@ class SqlTarget(HalvingTarget):
 
     def _own_ids(self, table: Table, ids: list[str]) -> list[str]:
         """Return those ids whose rows in a table this script has to bring up to date."""
-        taken_over = self._taken_over.get(to_lower(table.name))
-        return [id for id in ids if id not in taken_over] if taken_over else ids
+        respelt = respelt_ids(self._relation(table).id_column, ids)  # They would match the rows of other ids.
+        foreign = self._taken_over.get(to_lower(table.name), set()).union(respelt)
+        return [id for id in ids if id not in foreign] if foreign else ids
+
+    def _refuse_respelt_ids(self, table: Table, rows: Rows) -> None:
+        """Raise Refused if a table would store the id of a row as that of another document."""
+        column = self._relation(table).id_column
+        for ids, _ in rows.values():
+            for id in respelt_ids(column, ids):
+                raise Refused(
+                    f"the column '{column.name}' of '{table.name}' has the type {column.type}, which cannot tell the "
+                    f"id '{id[:60]}' from its other spellings. Use a string column."
+                )
 
     def _refuse_circle(self) -> None:
         """Raise InvalidArgument if the script writes to a table from which a CDC sink makes its documents."""
@@ -370,6 +425,8 @@ class SqlTarget(HalvingTarget):
         """
         self._has_met_rows = False
         tables = self._parents_first()
+        for table in tables:
+            self._refuse_respelt_ids(table, rows[table])
         must_wait = Cascades(partial(self._unsent.after, ids), self._tables_of_task).must_wait
         self._changes = changes = {
             table: TableChange(
@@ -539,7 +596,9 @@ class SqlTarget(HalvingTarget):
             if relation is None:
                 raise SqlFailed(f"there is no table '{table.name}' in {self._dialect.address}. Create it.")
             may_load = partial(self.setting.transform.may_load, table.name)
-            self._relations[table] = TargetTable(self._dialect, relation, may_load)
+            owned = self.setting.read_owned()
+            filled = None if owned is None else owned.get(to_lower(table.name), ())
+            self._relations[table] = TargetTable(self._dialect, relation, may_load, filled)
         return self._relations[table]
 
     @with_our_errors

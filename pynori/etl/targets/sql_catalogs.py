@@ -16,6 +16,11 @@ from pynori.sql.connections import quote_name
 
 _SQLITE_WORD: Final = re.compile(r"(?i)(?!(?:null|true|false|current_(?:date|time|timestamp))$)[^\W\d][\w$]*")
 _SQLITE_QUOTED_WORD: Final = re.compile(r'"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^]]*]')
+# A default that is a literal, as the catalogs print it: perhaps in parentheses, and in PostgreSQL with a cast.
+_LITERAL: Final = re.compile(
+    r"""\(*(?:[-+]?[\d.]+(?:e[-+]?\d+)?|[bx]?'(?:[^']|'')*'|null|true|false|array\[])\)*(?:::[\w .,"()[\]]+)?""",
+    re.IGNORECASE,
+)
 
 
 class Attribute(NamedTuple):
@@ -66,6 +71,15 @@ class Catalog(ABC):
 
     @abstractmethod
     def references(self, table: str) -> list[Reference]: ...
+
+    def constant_defaults(self, table: str) -> dict[str, str]:
+        """Return the SQL for each column's default, by name. Expressions are left out, since their values may vary."""
+        defaults = {name: "NULL" if default is None else default for name, default in self._defaults(table)}
+        return {name: default for name, default in defaults.items() if _LITERAL.fullmatch(default)}
+
+    @abstractmethod
+    def _defaults(self, table: str) -> list[Any]:
+        """Return each readable column that is not generated: its name, and the SQL for its default or None."""
 
     def count_changes(self, reference: Reference) -> int | None:
         """Return a number that grows when this transaction changes rows of a hidden table, or None if there is none."""
@@ -143,6 +157,16 @@ class PostgreSqlCatalog(Catalog):
             name, attributes, keys, can_update, is_view, has_policies=has_policies, intercepts_deletions=intercepts
         )
 
+    def _defaults(self, table: str) -> list[Any]:
+        statement = """
+            SELECT attname, coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0))
+            FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+            LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+            WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped
+              AND attidentity = '' AND attgenerated = '' AND has_column_privilege(attrelid, attnum, 'SELECT')
+        """
+        return self._rows(statement, table)
+
     def references(self, table: str) -> list[Reference]:
         rows = self._rows(self._REFERENCES, table)
         return [Reference(name, tuple(own), tuple(referenced), *rest) for name, own, referenced, *rest in rows]
@@ -189,6 +213,17 @@ class MySqlCatalog(Catalog):
         qualified = quote_name("mysql", schema, name)
         return Layout(qualified, attributes, keys, can_update, bool(is_view), bool(can_roll_back))
 
+    def _defaults(self, table: str) -> list[Any]:
+        """Return the defaults as SQL. MariaDB lists them in that form, but MySQL omits the quotes of a literal."""
+        statement = """
+            SELECT COLUMN_NAME,
+                   IF(VERSION() LIKE '%%MariaDB%%' OR EXTRA LIKE '%%GENERATED%%' OR DATA_TYPE REGEXP 'bit|binary',
+                      COLUMN_DEFAULT, QUOTE(COLUMN_DEFAULT))
+            FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s
+            AND LOWER(EXTRA) NOT REGEXP 'auto_increment|virtual|stored' AND PRIVILEGES LIKE '%%select%%'
+        """
+        return self._rows(statement, *self.locate(table))
+
     def references(self, table: str) -> list[Reference]:
         schema, name = self.locate(table)
         pairs: dict[tuple[str, str], list[tuple[str, str]]] = defaultdict(list)
@@ -232,6 +267,10 @@ class SqliteCatalog(Catalog):
             if all(column in attributes for column in columns) and columns not in keys:
                 keys.append(columns)
         return Layout(quote_name("sqlite", _lower(name)), attributes, keys, can_update=not views, is_view=bool(views))
+
+    def _defaults(self, table: str) -> list[Any]:
+        attributes = self.layout(table).attributes
+        return [(name, attribute.default) for name, attribute in attributes.items() if not attribute.is_automatic]
 
     def references(self, table: str) -> list[Reference]:
         name = _unquoted(table)

@@ -2,9 +2,10 @@
 
 Deleting a row and inserting it again could cascade into other tables, so a row that stays is updated in place. That
 requires matching a stored row with a loaded one. They are matched by the document's id if that column is unique.
-Otherwise, in a table that others refer to, they are matched if each is the only row of its document, or by a *key*: the
-columns of a unique key that the script loads. Rows that cannot be matched are *replaced*, which means deleted and
-inserted again. That is refused if a foreign key would pass the deletion on.
+Otherwise, in a table that others refer to or fill, they are matched if each is the only row of its document, or by a
+*key*: the columns of a unique key that the script loads. Rows that cannot be matched are *replaced*, which means
+deleted and inserted again. That is refused if a foreign key would pass the deletion on, or if it would empty a column
+that another program has filled.
 
 For example, let `order_lines` have the unique key (order_id, line_no), and let `shipments` refer to it. If an order had
 the lines 1 and 2 and now loads 2 and 3, the key is `line_no`: line 1 is deleted, 2 is updated and 3 is inserted.
@@ -45,12 +46,16 @@ class TargetTable:
     """A table as it is during one batch. Its catalog is read when it is first needed, within a transaction.
 
     may_load: whether the script can give a column of that name a value.
+    filled: the columns that the task has ever filled, in lower case, or None if it owns all.
     """
 
-    def __init__(self, dialect: Dialect, relation: Relation, may_load: Callable[[str], bool]) -> None:
+    def __init__(
+        self, dialect: Dialect, relation: Relation, may_load: Callable[[str], bool], filled: Collection[str] | None
+    ) -> None:
         self.dialect = dialect
         self.relation = relation
         self._may_load = may_load
+        self._filled = filled
 
     @cached_property
     def layout(self) -> Layout:
@@ -60,6 +65,11 @@ class TargetTable:
     def references(self) -> list[Reference]:
         """The foreign keys that refer to this table."""
         return self.dialect.catalog.references(self.relation.quoted)
+
+    @cached_property
+    def constant_defaults(self) -> dict[str, str]:
+        """The SQL for the default of each column whose default is a literal or null."""
+        return self.dialect.catalog.constant_defaults(self.relation.quoted)
 
     def is_parent_of(self, tables: Sequence[TargetTable]) -> bool:
         """Return whether one of these tables has a foreign key to this one."""
@@ -81,6 +91,20 @@ class TargetTable:
             and not attribute.is_automatic
             and not (attribute.has_default and name in in_keys)
             and self._may_load(name)
+            and (self._filled is None or to_lower(name) in self._filled)
+        ]
+
+    @cached_property
+    def foreign_columns(self) -> list[Column]:
+        """The columns that the task has never filled, and that another program may."""
+        if self._filled is None:
+            return []
+        return [
+            self.relation.columns[name]
+            for name, attribute in self.layout.attributes.items()
+            if name != self.relation.id_column.name
+            and not attribute.is_automatic
+            and to_lower(name) not in self._filled
         ]
 
     def reset_columns(self, row: Fields) -> list[Column]:
@@ -339,14 +363,15 @@ class TableChange:
     def _updates_in_place(self) -> bool:
         """Return whether to update stored rows rather than replace them.
 
-        In a table, that is done if the id identifies a row, or if a foreign key refers to the table.
+        In a table, that is done if the id identifies a row, a foreign key refers to the table, or it has columns that
+        are not the task's.
         """
         table = self._table
         if not table.layout.can_update:
             return False
         if table.layout.is_view:  # it does not know the defaults of its table
             return not any(self._table.reset_columns(rows[0]) for _, rows in self._groups)
-        return table.has_unique_id or bool(table.references)
+        return table.has_unique_id or bool(table.references) or bool(table.foreign_columns)
 
     def _find_key(self) -> Key:
         """Return the columns that, beside the id, tell which stored row a loaded one is. All rows must have them."""
@@ -372,17 +397,21 @@ class TableChange:
         cascading = [reference for reference in self._table.references if reference.follows_deletion]
         hidden = [reference for reference in cascading if reference.hidden_oid]
         if referrer := self._referrer(ids, [reference for reference in cascading if reference not in hidden]):
-            raise self._cascade_refusal(referrer)
+            raise self._replacement_refusal(f"delete or change rows of {referrer}")
+        for column in self._table.foreign_columns:
+            default = self._table.constant_defaults.get(column.name)
+            if default and self._dialect.has_values(self._relation, self._table.layout, ids, column, default):
+                raise self._replacement_refusal(f"reset the column '{column.name}', which the task does not fill")
         # For a referring table that the user cannot read, compare its count of changed rows before and after the
         # deletion. A refusal rolls the deletion back.
         counts = {reference: self._dialect.catalog.count_changes(reference) for reference in hidden}
         self._dialect.delete(self._relation, ids)
         for reference, count in counts.items():
             if count is None or count != self._dialect.catalog.count_changes(reference):
-                raise self._cascade_refusal(reference.table)
+                raise self._replacement_refusal(f"delete or change rows of {reference.table}")
 
-    def _cascade_refusal(self, referrer: str) -> Refused:
-        """Return the error for a replacement that would harm the table `referrer`, with advice on avoiding it."""
+    def _replacement_refusal(self, harm: str) -> Refused:
+        """Return the error for a replacement that would do harm, with advice on avoiding it."""
         if not self._table.layout.can_update:
             advice = "Grant the privilege UPDATE"
         elif self._ids_not_updatable:
@@ -390,7 +419,7 @@ class TableChange:
         else:
             advice = "Load a unique key of the table"
         return Refused(
-            f"replacing the rows in {self._relation.quoted} would delete or change rows of {referrer}. "
+            f"replacing the rows in {self._relation.quoted} would {harm}. "
             f"{advice}, so that they can be updated in place."
         )
 

@@ -15,11 +15,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.cluster.model.records import values_id
-from pynori.cluster.model.stored_json import as_object
-from pynori.errors import BadRequest, InvalidArgument, OperationFailed
+from pynori.cluster.model.stored_json import as_list, as_object
+from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
+from pynori.http.core.task_choices import choices_of
 from pynori.http.handlers import etl
 from pynori.http.handlers.databases import record_of
 from pynori.letters import to_lower
@@ -34,14 +35,19 @@ if TYPE_CHECKING:
 
 
 async def put(request: Request) -> Response:
-    """Create a CDC sink, or replace the one that `id` names."""
+    """Create a CDC sink, or replace the one that `id` names. Other scripts or another source need `onChange`."""
     from pynori.cdc.slots import OWNER, names_of
+    from pynori.etl.targets.sql import SqlTarget
     from pynori.server.tasks.etl.cdc_sinks import STATE_NAME, source_address
+    from pynori.server.tasks.etl.script_pipeline import check_channel
 
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
+    site = request.server.databases.find(request.database_name).etl.site
     if connection_string := CDC_SINK.connection_string(record, task):
         await asyncio.to_thread(source_address, connection_string, request.server.databases.etl_folders)
-    await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
+        check_channel(site, SqlTarget, task, connection_string)
+        etl.admit_channel(request, task)
+    await asyncio.to_thread(_compile, site.database, task)
     postgres, group = task.get("Postgres") or {}, values_id(record)
     task.pop(STATE_NAME, None)
     sinks = CDC_SINK.tasks(record)
@@ -62,6 +68,9 @@ async def put(request: Request) -> Response:
     for other in sinks:
         if other is not earlier and to_lower(str(other.stored.get(STATE_NAME))) == to_lower(task["Name"]):
             raise InvalidArgument(f"the CDC sink '{other.name}' still keeps its state under this name")
+    choices = choices_of(request)
+    if choices.records_ownership and not choices.replaces:
+        await _refuse_other_documents(site.database, task, earlier.stored if earlier else None)
     task |= {OWNER: group, "Postgres": {"PublicationName": names.publication, "SlotName": names.slot}}
     return await etl.define(request, CDC_SINK, task)
 
@@ -138,6 +147,27 @@ def _compile(database: Database, task: Mapping[str, Any]) -> None:
     for table in (table for root in parse_sink(task).tables for table in root.walk()):
         for source in filter(None, (table.patch, table.on_delete.patch)):
             database.scripts.define(PatchScript(source).program(patch_realm(database.id)))
+
+
+async def _refuse_other_documents(
+    database: Database, task: Mapping[str, Any], earlier: Mapping[str, Any] | None
+) -> None:
+    """Raise Conflict if the load of a new collection could overwrite documents of the application."""
+    from pynori.cdc.definition import parse_sink
+    from pynori.cdc.stored import find_unmarked
+    from pynori.server.tasks.etl.cdc_shards import holdings_of
+
+    sink, holdings = parse_sink(task), holdings_of(database)
+    if sink.skip_initial_load:  # which says that the documents of the rows exist already
+        return
+    known = {to_lower(str(as_object(table).get("CollectionName"))) for table in as_list((earlier or {}).get("Tables"))}
+    for collection in (table.collection_name for table in sink.tables if to_lower(table.collection_name) not in known):
+        if id := await asyncio.to_thread(find_unmarked, holdings, collection):
+            raise Conflict(
+                f"the collection '{collection}' has documents that no CDC sink has written, such as '{id}'. Choose "
+                "another collection. To let rows take over the documents with their ids, add --replace to "
+                "`pynori etl capture` (replace=true over HTTP)."
+            )
 
 
 def _check_slot_is_free(request: Request, slot: str, string: Mapping[str, Any]) -> None:

@@ -8,10 +8,14 @@ Raising the task's counter of retries or discards makes it retry or forget its f
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable
+from functools import reduce
 from typing import Any
 
+from pynori_core.documents import merge_vectors
+
 from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands.subscriptions import STARTS
 from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.task_definitions import json_to_edit
@@ -20,6 +24,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.http.core.task_choices import check_target, choices_of
 from pynori.http.handlers import tasks
 from pynori.http.handlers.databases import record_of
 from pynori.letters import to_lower
@@ -31,18 +36,21 @@ from pynori.server.tasks.etl.pipeline import (
     GENERATIONS,
     RETRIED_IDS,
     RETRIES,
+    SINCE,
     STEERING,
     Site,
     failures_to_retry,
     stored_progress,
 )
+from pynori.server.tasks.etl.redefinition import generations_of, new_generation, steering_of_changed, steering_of_new
 from pynori.server.tasks.responsible import responsible_node
+from pynori.subscriptions.definitions import NOW
 
 _RETRIED_IDS_KEPT = 16  # if more single retries than this wait for a task, it retries all its failed documents
 
 
 async def put(request: Request) -> Response:
-    """Create an ETL task, or replace the one that `id` names. `reset` names scripts that start again."""
+    """Create an ETL task, or replace the one that `id` names. A change needs `onChange=keep` or `restart`."""
     from pynori.server.tasks.etl.script_pipeline import check_channel
 
     body = request.json_object()
@@ -55,11 +63,11 @@ async def put(request: Request) -> Response:
     if connection_string:  # otherwise `define` refuses it
         target.admit(task, connection_string)
         check_channel(site, target, task, connection_string)
-        _admit_channel(request, task)
+        admit_channel(request, task)
         for path in target.paths(task, connection_string):
             await asyncio.to_thread(site.folders.allowed, path)
     await asyncio.to_thread(kind.compile_scripts, site, task)
-    return await define(request, kind, task, request.texts("reset"))
+    return await define(request, kind, task)
 
 
 async def test(request: Request) -> Response:
@@ -82,7 +90,7 @@ async def test(request: Request) -> Response:
         if options.get("Connection"):
             request.require(Permission.OPERATOR, "a test with a connection string of its own")
         check_channel(site, kind.target_class, task, connection_string)
-        _admit_channel(request, task)
+        admit_channel(request, task)
     return Response(200, encode(await asyncio.to_thread(kind.test_script, site, task, connection_string, options)))
 
 
@@ -114,9 +122,9 @@ def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -
         state.require_upgraded("version 2 of the Parquet format", Feature.PARQUET_2)
 
 
-def _admit_channel(request: Request, task: dict[str, Any]) -> None:
+def admit_channel(request: Request, task: dict[str, Any]) -> None:
     """Require an operator for a task that may send an encrypted database's data without TLS."""
-    if task["AllowEtlOnNonEncryptedChannel"] and request.server.state.records.is_encrypted(request.database_name):
+    if task.get("AllowEtlOnNonEncryptedChannel") and request.server.state.records.is_encrypted(request.database_name):
         request.require(Permission.OPERATOR, "ETL from an encrypted database without TLS")
 
 
@@ -126,37 +134,48 @@ def definition_of(request: Request, kind: EtlKind, given: dict[str, Any]) -> dic
     return named(task_type(kind.name), client_fields | {"TaskId": request.number("id", 0)})
 
 
-async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: Collection[str] = ()) -> Response:
-    """Store what `definition_of` gave. Pipelines keep their progress, except those named in `resets`."""
+async def define(request: Request, kind: EtlKind, task: dict[str, Any]) -> Response:
+    """Store what `definition_of` gave, with the position and the ownership that the request has chosen."""
     replaced_id = task["TaskId"]
+    choices = choices_of(request)
+
+    def steering_in(record: Record) -> dict[str, Any]:
+        if not replaced_id:
+            return steering_of_new(record, kind, task, choices)
+        earlier = known_task(record, task_type(kind.name), replaced_id).stored
+        is_moved = not kind.is_same_system(
+            kind.connection_string(record, earlier), kind.connection_string(record, task)
+        )
+        return steering_of_changed(record, kind, earlier, task, is_moved, choices)
 
     def prepare(record: Record) -> None:
-        for _, other in etl_tasks(record):
-            if to_lower(other.name) == to_lower(task["Name"]) and other.id != replaced_id:
-                raise InvalidArgument(f"an ETL task named '{other.name}' already exists")
-        earlier = known_task(record, task_type(kind.name), replaced_id).stored if replaced_id else {}
-        if earlier:  # RavenDB's clients expect a higher id after an update
+        _refuse_taken_name(record, task["Name"], replaced_id)
+        task.update(steering_in(record))
+        if replaced_id:  # RavenDB's clients expect a higher id after an update
+            earlier = known_task(record, task_type(kind.name), replaced_id).stored
             record[kind.list_name].remove(earlier)
             task.update({"TaskId": 0, FIRST_ID: status_id(earlier)})
-        earlier_generations = _generations(kind, earlier) if earlier else {}
-        task[GENERATIONS] = {
-            name: earlier_generations[name]
-            if name in earlier_generations and name not in resets
-            else _new_generation(record, earlier_generations.get(name, 0))
-            for name in kind.pipeline_names(task)
-        }
-        task.update({field: earlier.get(field) or 0 for field in (RETRIES, DISCARDS)})
 
+    record = record_of(request)
+    _refuse_taken_name(record, task["Name"], replaced_id)
+    if connection_string := kind.connection_string(record, task):
+        await check_target(request, kind, task | steering_in(record), connection_string)
+    if not replaced_id and isinstance(kind, OutgoingKind):
+        task[SINCE] = await _present_vector(request)
     return await tasks.define(request, task_type(kind.name), task, prepare)
 
 
-def _generations(kind: EtlKind, task: Mapping[str, Any]) -> dict[str, int]:
-    return {name: (task.get(GENERATIONS) or {}).get(name, 0) for name in kind.pipeline_names(task)}
+def _refuse_taken_name(record: Record, name: str, own_id: int) -> None:
+    for _, other in etl_tasks(record):
+        if to_lower(other.name) == to_lower(name) and other.id != own_id:
+            raise InvalidArgument(f"an ETL task named '{other.name}' already exists")
 
 
-def _new_generation(record: Record, earlier: int) -> int:
-    """Return a generation higher than any so far. A restored task may have one above this record's etag."""
-    return int(max(record["Etag"], earlier) + 1)
+async def _present_vector(request: Request) -> str:
+    """Return a change vector that covers all that the database has now, in all its shards."""
+    opened = request.server.databases.find(request.database_name)
+    positions = (await opened.subscriptions.store.starts_of_shards(NOW)).get(STARTS, {})
+    return reduce(merge_vectors, (position["Seen"] for position in positions.values()), opened.database.change_vector)
 
 
 async def reset(request: Request) -> Response:
@@ -164,11 +183,11 @@ async def reset(request: Request) -> Response:
     script = request.text("transformationname")
 
     def change(record: Record, kind: EtlKind, task: dict[str, Any]) -> None:
-        task[GENERATIONS] = generations = _generations(kind, task)
+        task[GENERATIONS] = generations = generations_of(kind, task)
         if script and script not in generations:
             raise InvalidArgument(f"the ETL task '{task['Name']}' has no script '{script[:60]}'")
         for name in [script] if script else generations:
-            generations[name] = _new_generation(record, generations[name])
+            generations[name] = new_generation(record, generations[name])
 
     return await _change_task(request, change)
 

@@ -5,7 +5,7 @@ Every type of tasks is handled by the same code, which asks the table in `server
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from pynori.cluster.commands.backups import ORIGIN
@@ -18,6 +18,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.http.core.task_choices import check_target, choices_of
 from pynori.http.handlers import subscriptions
 from pynori.http.handlers.databases import record_of
 from pynori.letters import to_lower
@@ -37,13 +38,15 @@ from pynori.server.databases.ongoing import (
 )
 from pynori.server.databases.record_checks import checked_connection_string
 from pynori.server.tasks.backups.definition import configuration_of
+from pynori.server.tasks.etl.kinds import EtlKind, etl_tasks
+from pynori.server.tasks.etl.redefinition import steering_of_changed
 from pynori.server.tasks.responsible import responsible_node
 
 # ---- connection strings
 
 
 async def put_connection_string(request: Request) -> Response:
-    """Create or replace a connection string."""
+    """Create or replace a connection string. To redirect ETL tasks, give `onChange=keep` or `restart`."""
     connection_string = request.json_object()
     list_name = string_list(connection_string.get("Type"))
     name = connection_string.get("Name")
@@ -56,9 +59,23 @@ async def put_connection_string(request: Request) -> Response:
             raise InvalidArgument(f"connection string '{name}' must have 'Database' and 'TopologyDiscoveryUrls'")
         connection_string["TopologyDiscoveryUrls"] = [url.rstrip("/") for url in urls]
 
+    choices = choices_of(request)
+
+    def moved_tasks(record: Record) -> Iterator[tuple[EtlKind, TaskDefinition, dict[str, Any]]]:
+        """Yield the ETL tasks and CDC sinks that get another target or source, each with its new steering fields."""
+        for kind, task in etl_tasks(record):
+            is_user = kind.string_type == connection_string["Type"] and task.connection_string_name == name
+            if is_user and not kind.is_same_system(kind.connection_string(record, task.stored), connection_string):
+                yield kind, task, steering_of_changed(record, kind, task.stored, task.stored, True, choices)
+
     def change(record: Record) -> None:
+        for _, task, steering in list(moved_tasks(record)):
+            json_to_edit(task).update(steering)
         record[list_name][name] = connection_string
 
+    for kind, task, steering in list(moved_tasks(record_of(request))):
+        if not task.is_disabled:
+            await check_target(request, kind, {**task.stored, **steering}, connection_string)
     return json_response({"RaftCommandIndex": await request.server.state.records.update(request.database_name, change)})
 
 

@@ -1,4 +1,4 @@
-"""Tells the ETL tasks of open databases when their progress has changed, and reports their metrics."""
+"""Tells the ETL tasks of open databases when a task or a subscription has advanced, and reports their metrics."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from pynori.cluster.commands.subscriptions import TABLE as SUBSCRIPTIONS
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.state import ClusterState
@@ -47,7 +48,8 @@ class EtlService(Service):
 
     def _changed(self, changed: Changed) -> None:
         for table, key in changed:
-            if table == STATUSES and (opened := self._databases.look_up(key)[0]) is not None:
+            database = key.partition("/")[0]
+            if table in (STATUSES, SUBSCRIPTIONS) and (opened := self._databases.look_up(database)[0]) is not None:
                 for pipeline in opened.etl.pipelines():
                     pipeline.progress_changed()
 

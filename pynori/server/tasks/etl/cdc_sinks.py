@@ -32,10 +32,10 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.strong import is_strong
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
-from pynori.etl.definitions import Definition
+from pynori.etl.definitions import UNENCRYPTED, Definition
 from pynori.etl.folders import Folders
-from pynori.letters import to_lower
-from pynori.parts.fields import TEXT, typed
+from pynori.etl.targets.sql import SqlTarget
+from pynori.parts.fields import SWITCH, TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import wire_time
@@ -43,6 +43,7 @@ from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
 from pynori.server.tasks.etl.cdc_shards import ShardedHoldings, holdings_of
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
+from pynori.server.tasks.etl.script_pipeline import check_channel
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address
 from pynori.sql.connections import require_driver
@@ -55,8 +56,9 @@ STREAM_LOOK_S = 0.02
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
-    "Compare with `pynori etl verify`. `pynori etl reset` removes what is not in the source, unless another CDC sink "
-    "fills the collection too. `pynori etl retry --discard` dismisses this warning, and the failed documents."
+    "Compare with `pynori etl verify`. `pynori etl reset` removes the task's documents without a row, unless another "
+    "CDC sink fills the collection too. `pynori etl retry --discard` dismisses this warning, and the "
+    "failed documents."
 )
 _DUPLICATES_ADVICE = (
     "Only one of these rows is shown. `pynori etl verify` lists the documents. Give the table 'PrimaryKeyColumns' that "
@@ -66,7 +68,7 @@ _DUPLICATES_ADVICE = (
 
 def validate_sink(task: dict[str, Any]) -> dict[str, Any]:
     """Check the fields that only a CDC sink has, and return the definition. Raises: InvalidArgument."""
-    task = typed(task, **{OWNER: TEXT, STATE_NAME: TEXT})
+    task = typed(task, **{OWNER: TEXT, STATE_NAME: TEXT, UNENCRYPTED: SWITCH})
     name = task.get("Name") or ""
     if not name.strip() or name[-1] in "/|" or len(name.encode()) > limits.ID_SIZE_BYTES_MAX // 2:
         raise InvalidArgument("a CDC sink must have a 'Name' of at most 256 bytes that does not end with '/' or '|'")
@@ -117,7 +119,7 @@ class CdcSink(Pipeline):
         # The stored failures are dropped if a user has asked to discard them since they were saved.
         kept_failures = progress.failures if progress.discards == self.discards else []
         failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}
-        address = await asyncio.to_thread(source_address, self._string, self.site.folders)
+        address = await asyncio.to_thread(self.source_address)
         entry = registered_slots(self.site.state).get(self._slot_key)
         self._alterations = alterations_of(entry)
         plan = Plan(
@@ -225,14 +227,16 @@ class CdcSink(Pipeline):
             source = parse_address(self._string.get("ConnectionString") or "", self._string.get("FactoryName"))
         except InvalidArgument:
             return set()
-        if _server_and_database(source) != _server_and_database(address):
+        if source.location != address.location:
             return set()
         roots = (root for root in parse_sink(self.task).enabled_tables if reads(root.collection_name))
         return {table.source for root in roots for table in root.walk()}
 
     def source_address(self) -> SqlAddress:
         """Return the address of the PostgreSQL source. Blocks. Raises: BadRequest."""
-        return source_address(self._string, self.site.folders)
+        address = source_address(self._string, self.site.folders)
+        check_channel(self.site, SqlTarget, self.task, self._string)
+        return address
 
     def read_state(self, holdings: Holdings) -> State | None:
         """Return the state of this generation, if the instance has one. Raises: OperationFailed."""
@@ -381,8 +385,3 @@ class CdcSink(Pipeline):
 def _failed_row(failure: Failure) -> FailedRow:
     collection, key = failure.origin
     return FailedRow(collection, key and tuple(key), failure.error)
-
-
-def _server_and_database(address: SqlAddress) -> tuple[str, str, str, str]:
-    host = "127.0.0.1" if address.host == "localhost" else to_lower(address.host)
-    return address.kind, host, address.port or "5432", address.database

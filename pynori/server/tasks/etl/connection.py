@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
 from pynori.errors import OperationCanceled
+from pynori.etl.ownership import Owned
 from pynori.etl.script import Entry, Failed
 from pynori.etl.targets.base import Target
 from pynori.runtime.scheduling import threads
@@ -43,6 +44,13 @@ class TargetConnection:
         if self._stalled_since_ms is None:
             return 0
         return self._clock.monotonic_ms() - self._stalled_since_ms
+
+    async def claims(self, entries: Sequence[Entry]) -> Owned:
+        """Return what the task has to record before it writes the entries, as `Target.claims` does."""
+        self.is_open = True
+        if self._stalled_since_ms is None:
+            self._stalled_since_ms = self._clock.monotonic_ms()
+        return await self._call(partial(self._target.claims, entries))
 
     async def load(self, entries: list[Entry], failures_max: int) -> list[Failed]:
         """Write the entries as `Target.load` does, and return those that the target has refused."""

@@ -16,9 +16,20 @@ from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.etl.ownership import EVERY_NAME
 from pynori.letters import to_lower
-from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, typed
-from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIED_IDS, RETRIES, Pipeline, Site
+from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, OBJECT, TEXT, typed
+from pynori.server.tasks.etl.pipeline import (
+    DISCARDS,
+    FAILURES_MAX,
+    GENERATIONS,
+    OWNED,
+    RETRIED_IDS,
+    RETRIES,
+    SINCE,
+    Pipeline,
+    Site,
+)
 
 if TYPE_CHECKING:
     from pynori.etl.targets.base import Target
@@ -48,7 +59,9 @@ class EtlKind(ABC):
     def validate(self, task: dict[str, Any]) -> dict[str, Any]:
         """Check a definition, and return it as it is stored. Raises: InvalidArgument."""
         field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
-        task = typed(task, **field_types, **{GENERATIONS: NAMED_NUMBERS, RETRIED_IDS: NAMED_TEXTS})
+        task = typed(
+            task, **field_types, **{GENERATIONS: NAMED_NUMBERS, RETRIED_IDS: NAMED_TEXTS, OWNED: OBJECT, SINCE: TEXT}
+        )
         failures_max = task.get(FAILURES_MAX)
         if failures_max is not None and not 1 <= failures_max <= limits.ETL_FAILURES_MAX:
             raise InvalidArgument(
@@ -68,6 +81,18 @@ class EtlKind(ABC):
     @abstractmethod
     def address(self, connection_string: Definition) -> str:
         """Return the address of the other system for people to read, without a password."""
+
+    @abstractmethod
+    def is_same_system(self, first: Definition, second: Definition) -> bool:
+        """Return whether two connection strings lead to the same target or source."""
+
+    @abstractmethod
+    def redefined_pipelines(self, earlier: Definition, task: Definition) -> list[str]:
+        """Return the pipelines of both definitions whose results so far are not those of the new one."""
+
+    @abstractmethod
+    def written_names(self, task: Definition) -> list[str]:
+        """Return the names under which `Owned` would list all that a task writes to."""
 
     @abstractmethod
     def pipeline_names(self, task: Definition) -> list[str]:
@@ -103,6 +128,20 @@ class OutgoingKind(EtlKind):
 
     def address(self, connection_string: Definition) -> str:
         return self.target_class.address(connection_string)
+
+    def is_same_system(self, first: Definition, second: Definition) -> bool:
+        return self.target_class.is_same_target(first, second)
+
+    def redefined_pipelines(self, earlier: Definition, task: Definition) -> list[str]:
+        before, after = _outputs_by_script(earlier), _outputs_by_script(task)
+        return [name for name in after if name in before and before[name] != after[name]]
+
+    def written_names(self, task: Definition) -> list[str]:
+        from pynori.etl.definitions import Transform
+
+        transforms = map(Transform.of, task["Transforms"])
+        names = (transform.loaded() or transform.collections or [EVERY_NAME] for transform in transforms)
+        return [to_lower(name) for script_names in names for name in script_names]
 
     def pipeline_names(self, task: Definition) -> list[str]:
         return [str(script.get("Name")) for script in _objects_in(task.get("Transforms"))]
@@ -156,6 +195,22 @@ class CdcSinkKind(EtlKind):
             return str(parse_address(text, connection_string.get("FactoryName")))
         return ""
 
+    def is_same_system(self, first: Definition, second: Definition) -> bool:
+        from pynori.etl.targets.sql import SqlTarget
+
+        return SqlTarget.is_same_target(first, second)
+
+    def redefined_pipelines(self, earlier: Definition, task: Definition) -> list[str]:
+        """Only scripts count. A collection whose mapping has changed is loaded again in any case."""
+        from pynori.cdc.definition import scripts_by_path
+
+        before, after = scripts_by_path(earlier), scripts_by_path(task)
+        return [""] if any(before[path] != after[path] for path in before.keys() & after.keys()) else []
+
+    def written_names(self, task: Definition) -> list[str]:
+        """A sink marks each of its documents instead."""
+        return []
+
     def pipeline_names(self, task: Definition) -> list[str]:
         return [""]
 
@@ -178,6 +233,25 @@ KINDS: Final[tuple[EtlKind, ...]] = (*OUTGOING_KINDS, CDC_SINK)
 def etl_tasks(record: Definition) -> list[tuple[EtlKind, TaskDefinition]]:
     """Return all ETL tasks and CDC sinks of a database record, each with its kind."""
     return [(kind, task) for kind in KINDS for task in kind.tasks(record)]
+
+
+def _outputs_by_script(task: Definition) -> dict[str, object]:
+    """Return for each script of a valid task all that decides what it writes for a document, and where."""
+    from pynori.etl.definitions import Transform
+
+    tables = [*_objects_in(task.get("SqlTables")), *_objects_in(task.get("OlapTables"))]
+    outputs: dict[str, object] = {}
+    for transform in map(Transform.of, task["Transforms"]):
+        loaded = set(map(to_lower, transform.loaded()))
+        id_columns = {
+            (to_lower(table["TableName"]), table["DocumentIdColumn"], bool(table.get("InsertOnlyMode")))
+            for table in tables
+            if table.get("DocumentIdColumn") and to_lower(table["TableName"]) in loaded
+        }
+        collections = set(map(to_lower, transform.collections))
+        partition = task.get("CustomPartitionValue") or ""
+        outputs[transform.name] = transform.source.strip(), transform.id_postfix, collections, id_columns, partition
+    return outputs
 
 
 def _objects_in(value: object) -> list[dict[str, Any]]:

@@ -1,7 +1,7 @@
 """Deletes the documents that a script has delivered to a queue with `DeleteProcessedDocuments`.
 
-The deletion replaces the document in the item stream, so a slower ETL script would never see its content. A deletion
-therefore waits until every other script of the database that reads the collection has sent that version too. The
+The deletion replaces the document in the item stream, so a slower reader would never see its content. A deletion
+therefore waits until every other script and every subscription that reads the collection has passed that version. The
 waiting documents are known only in memory. If the node forgets them, they stay in the database, so nothing is lost.
 """
 
@@ -18,6 +18,9 @@ from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
 from pynori.etl.source import Change, Extension, Position
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.server.tasks.etl.pipeline import Pipeline
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.subscriptions.criteria import criteria_of
+from pynori.subscriptions.definitions import Position as SubscriptionPosition
 
 DELETIONS_AT_ONCE: Final = 32
 LONG_WAIT_MS: Final = 60_000  # after which `/health` names the script that deletions wait for
@@ -32,7 +35,7 @@ class _Delivered(NamedTuple):
 
 
 class _OtherReader(NamedTuple):
-    """The stored progress of another script."""
+    """The stored progress of another script, or of a subscription."""
 
     title: str
     position: Position
@@ -83,7 +86,7 @@ class Outbox:
         if pipeline.site.clock.monotonic_ms() - document.delivered_ms < LONG_WAIT_MS:
             return []
         text = f"{pipeline.title} keeps {self.waiting_count} delivered documents until {awaited_title} has sent them"
-        advice = "Let that task catch up, or remove it."
+        advice = "Let it catch up, or remove it."
         return [Problem(f"etl-outbox/{pipeline.first_id}/{pipeline.name}", text, advice, severity=Severity.HINT)]
 
     def close(self) -> None:
@@ -107,7 +110,7 @@ class Outbox:
                     await asyncio.gather(*(self._delete(waiting, document) for document in part))
 
     def _other_readers(self, collection: str) -> list[_OtherReader]:
-        """Return the stored progress of each other script that reads a collection."""
+        """Return the stored progress of each other script and each subscription that reads a collection."""
         readers = []
         for pipeline in self._pipeline.site.pipelines.values():
             if pipeline.key != self._pipeline.key and pipeline.reads(collection):
@@ -116,6 +119,12 @@ class Outbox:
                 readers.append(
                     _OtherReader(pipeline.title, Position.of(progress.position, self._database), failed_keys)
                 )
+        for entry in ClusterSubscriptions(self._pipeline.site.state, self._database.name).all():
+            criteria = criteria_of(entry["Query"])
+            reads_collection = not criteria.collection or key_of(criteria.collection) == key_of(collection)
+            if reads_collection and not criteria.query.source.revisions:  # revisions outlive their document
+                position = Position(*SubscriptionPosition.of(entry, self._database))
+                readers.append(_OtherReader(f"the subscription '{entry['SubscriptionName']}'", position, set()))
         return readers
 
     def _sent_by_all(self, documents: Iterable[_Delivered], readers: list[_OtherReader]) -> list[_Delivered]:

@@ -20,11 +20,13 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.commands.task_statuses import status_id
-from pynori.cluster.model.task_definitions import TaskDefinition
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, json_to_edit
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.etl.folders import Folders
+from pynori.etl.ownership import Owned, merged
 from pynori.letters import to_lower
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -38,7 +40,10 @@ if TYPE_CHECKING:
 
 # Fields of a definition that the server sets: the generation of each pipeline, and how often a user has retried and
 # discarded the failures, and for the latest retries of a single document its id, by the number of that retry.
-GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = STEERING = ("Generations", "Retries", "Discards", "RetriedIds")
+GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = "Generations", "Retries", "Discards", "RetriedIds"
+OWNED: Final = "Owned"  # what the task may replace and delete; see `etl/ownership.py`
+SINCE: Final = "Since"  # the change vector of the database when the task was created
+STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, SINCE)
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
 
@@ -137,7 +142,8 @@ class Pipeline(Task):
         self.first_id = common.status_id
         self.key = f"etl/{self.first_id}/{name}"
         self.title = f"the ETL task '{common.name}'" + (f" (script '{name}')" if name else "")
-        self.definition = (task, uses)  # JSON, so that a change of any field replaces the pipeline
+        # JSON, so that a change of any field replaces the pipeline, except of the one that it extends itself.
+        self.definition = ({field: value for field, value in task.items() if field != OWNED}, uses)
         self.is_enabled = not common.is_disabled
         self.has_overflowed = False  # it has stopped at ETL_FAILURES_MAX, and has not caught up since
         self.generation: int = (task.get(GENERATIONS) or {}).get(name, 0)
@@ -168,6 +174,24 @@ class Pipeline(Task):
             key = TaskKey(site.database.name, site.group_id, self.first_id)
             if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
                 raise Unavailable("the cluster cannot store the position of the task")
+
+    def read_owned(self) -> Owned | None:
+        """Return what the task owns at present, or None if that is everything. Any thread may call it."""
+        record = self.site.state.tables["records"].get(to_lower(self.site.database.name), {})
+        present = next((task.stored for task in all_tasks(record) if task.id == self.id), self.task)
+        owned: Owned | None = present.get(OWNED)
+        return owned
+
+    async def claim(self, claims: Owned) -> None:
+        """Record in the task's definition that it owns more. Raises: PynoriError."""
+
+        def change(record: Record) -> None:
+            task = next((task for task in all_tasks(record) if task.id == self.id), None)
+            if task is None or task.stored.get(GENERATIONS) != self.task.get(GENERATIONS):
+                raise Unavailable("the task has been changed")
+            json_to_edit(task)[OWNED] = merged(task.stored[OWNED], claims)
+
+        await self.site.state.records.update(self.site.database.name, change)
 
     async def confirm(self) -> None:
         """Return if the majority agrees that the task is this node's. Raises: PynoriError."""

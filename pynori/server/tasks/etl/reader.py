@@ -17,11 +17,11 @@ from pynori import limits
 from pynori.documents.stream.follower import Follower
 from pynori.documents.stream.readers import Departure
 from pynori.errors import OperationCanceled, with_our_errors
-from pynori.etl.source import Change, Position, Source
+from pynori.etl.source import Change, Position, Source, received_part, without_old_deletions
 from pynori.etl.targets.base import Target
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.tasks.etl.batch import Batch
-from pynori.server.tasks.etl.pipeline import Failure, Pipeline
+from pynori.server.tasks.etl.pipeline import SINCE, Failure, Pipeline
 from pynori.server.tasks.etl.writer import BatchWriter
 
 
@@ -47,6 +47,9 @@ class BatchReader:
         self._writer = writer
         self._script = target.script()
         self.position = Position.of(writer.progress.position, self._database)  # where the next batch begins
+        # The deletions that this covers are older than the task. An instance that lacks one of them may yet send its
+        # document, so that deletion has to count as new.
+        self.since = received_part(writer.progress.position.get(SINCE, pipeline.task.get(SINCE) or ""), self._database)
         self._follower = Follower(
             self._database, f"{pipeline.key}/read", self.position.etag, sees_deletions=False, in_thread=True
         )
@@ -119,6 +122,7 @@ class BatchReader:
         # A target that takes no deletions needs them only to remove their documents from the list of failures.
         if not self._target.takes_deletions and not self._writer.progress.failures:
             changes = [change for change in changes if not isinstance(change, Departure)]
+        changes = without_old_deletions(changes, self.since)
         self._advance(end_etag)
         self._database.widen(snapshot)
         entries, failed = self._script.run(snapshot, changes)

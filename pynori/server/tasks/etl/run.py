@@ -22,7 +22,7 @@ from pynori.etl.source import Position, Source
 from pynori.etl.targets.base import Target
 from pynori.server.tasks.etl.batch import Batch
 from pynori.server.tasks.etl.outbox import Outbox
-from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, failures_to_retry
+from pynori.server.tasks.etl.pipeline import SINCE, Failure, Pipeline, Progress, failures_to_retry
 from pynori.server.tasks.etl.reader import BatchReader
 from pynori.server.tasks.etl.resends import Resends
 from pynori.server.tasks.etl.retries import RetrySchedule
@@ -100,6 +100,9 @@ class Run:
             # that must outlast this run.
             adapted = writer.progress.position | position.stored(self._database)
             writer.progress = replace(writer.progress, position=adapted)
+            await writer.store()
+        if self._reader.since != writer.progress.position.get(SINCE, self._pipeline.task.get(SINCE) or ""):
+            writer.progress = replace(writer.progress, position=writer.progress.position | {SINCE: self._reader.since})
             await writer.store()
         await self._apply_user_requests()
         has_caught_up = position.etag >= self._database.last_etag

@@ -15,7 +15,7 @@ from pynori_core.documents import DocumentSnapshot, now_ticks
 
 from pynori import limits
 from pynori.documents.stream.follower import Follower
-from pynori.errors import InvalidArgument, Unavailable
+from pynori.errors import Conflict, InvalidArgument, OperationCanceled, PynoriError, Unavailable
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
@@ -23,21 +23,53 @@ from pynori.etl.targets.base import Neighbour, Setting, Target
 from pynori.etl.targets.sql import SqlTarget
 from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.tasks.etl.connection import TargetConnection
 from pynori.server.tasks.etl.outbox import Outbox
-from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
+from pynori.server.tasks.etl.pipeline import OWNED, Pipeline, Progress, Site
 from pynori.server.tasks.etl.run import Run
 
 TICKS_PER_SECOND: Final = 10_000_000
+EARLY_CHECK_S: Final = 2.0  # how long the definition of a task waits for a look at its target
 
 
 def check_channel(site: Site, target_class: type[Target], task: Definition, connection_string: Definition) -> None:
     """Raise InvalidArgument if an encrypted database would be sent in the clear, and the task does not allow that."""
-    is_encryption_required = site.state.records.is_encrypted(site.database.name) and not task[UNENCRYPTED]
+    is_encryption_required = site.state.records.is_encrypted(site.database.name) and not task.get(UNENCRYPTED)
     if is_encryption_required and not target_class.is_encrypted(connection_string):
         raise InvalidArgument(
-            f"the database is encrypted, but {target_class.address(connection_string)} is not reached by TLS. "
-            f"Require TLS in the connection string, or set '{UNENCRYPTED}'."
+            f"the database is encrypted, but {target_class.address(connection_string)} is not reached by verified "
+            "TLS. Require that in the connection string, as sslmode=verify-full does, or add --allow-unencrypted "
+            f"('{UNENCRYPTED}')."
         )
+
+
+async def refuse_other_data(site: Site, target_class: type[Target], task: Definition, string: Definition) -> None:
+    """Raise Conflict at once if a task that is being defined could not claim its target.
+
+    Nothing depends on this, since the task checks again before it writes. So a target that is down or slow passes.
+    """
+    for script in task["Transforms"] if target_class.replaces_data else ():
+        setting = Setting(
+            site.database,
+            task,
+            Transform.of(script),
+            string,
+            site.folders,
+            site.state.tls,
+            read_owned=lambda: task.get(OWNED),
+        )
+        connection = TargetConnection(target_class(setting), site.clock, Job(site.database.id))
+        claims = asyncio.ensure_future(connection.claims(()))
+        try:
+            await asyncio.wait_for(asyncio.shield(claims), EARLY_CHECK_S)
+        except Conflict:
+            raise
+        except (PynoriError, TimeoutError):
+            return
+        finally:
+            claims.add_done_callback(lambda done: done.cancelled() or done.exception())
+            connection.abandon(OperationCanceled("the check of the target has ended"))
 
 
 class _EndOfRun(NamedTuple):
@@ -64,7 +96,14 @@ class ScriptPipeline(Pipeline):
         transform = Transform.of(script)
         identity = f"{site.group_id}/{self.key}/{self.generation}"
         self.setting = Setting(
-            site.database, task, transform, connection_string, site.folders, site.state.tls, identity
+            site.database,
+            task,
+            transform,
+            connection_string,
+            site.folders,
+            site.state.tls,
+            identity,
+            read_owned=self.read_owned,
         )
         self.target_class = target_class
         unopened_target = target_class(self.setting)

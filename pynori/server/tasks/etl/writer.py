@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pynori_core.documents import key_of
 
 from pynori import limits
-from pynori.errors import OperationCanceled
+from pynori.errors import Conflict, OperationCanceled
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Extension
 from pynori.etl.targets.base import Target
@@ -222,6 +222,8 @@ class BatchWriter:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:
             await self._pipeline.confirm()
         target = self._target
+        if target.replaces_data:
+            await self._claim(entries)
         target.source_tables = self._pipeline.source_tables()
         target.neighbours = self._pipeline.neighbours()
         if target.has_cascades:
@@ -233,6 +235,21 @@ class BatchWriter:
         if delivered:
             await self._outbox.add(delivered)
         return refused
+
+    async def _claim(self, entries: list[Entry]) -> None:
+        """Record what the entries are written to as the task's own. Raises Conflict if it has other data."""
+        pipeline = self._pipeline
+        while (owned := pipeline.read_owned()) is not None:
+            try:
+                claims = await self.connection.claims(entries)
+            except Conflict:
+                await pipeline.confirm()  # Another script or shard of the task may have just claimed and filled it.
+                if pipeline.read_owned() == owned:
+                    raise
+                continue
+            if claims:
+                await pipeline.claim(claims)
+            return
 
 
 def _without_times(failures: Sequence[Failure]) -> dict[str, tuple[str, bool]]:

@@ -1,0 +1,44 @@
+"""What an ETL task owns in its target, and so may replace and delete.
+
+A task's definition records that in `Owned`: by the lower-case name of each table or collection, the columns that the
+task has filled. A task *claims* a name before its first write to it, which succeeds only while the target has no data
+there, and claims a column before it first fills it. The record is stored before the write, and outlives a reset.
+
+A task without the field owns everything that it writes to. Earlier releases and RavenDB's clients create such tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from pynori.errors import Conflict
+from pynori.letters import to_lower
+
+Owned = Mapping[str, Sequence[str] | None]  # None stands for all columns
+EVERY_NAME: Final = "*"  # for a task that copies all collections, and may replace what they have at the target
+
+
+def unclaimed(owned: Owned | None, names: Iterable[str]) -> list[str]:
+    """Return those tables or collections that a task does not own."""
+    if owned is None or EVERY_NAME in owned:
+        return []
+    return [name for name in dict.fromkeys(names) if to_lower(name) not in owned]
+
+
+def merged(owned: Owned, claims: Owned) -> Owned:
+    """Return what a task owns after further claims."""
+    result = dict(owned)
+    for name, columns in claims.items():
+        earlier = result.get(name, ())
+        result[name] = None if earlier is None or columns is None else sorted({*earlier, *columns})
+    return result
+
+
+def other_data(address: str, description: str, example_id: object) -> Conflict:
+    """Return the refusal of a target that has data which the task has not written."""
+    return Conflict(
+        f"{address} already has {description}, such as '{str(example_id)[:100]}', which the task has not written. "
+        "Choose an empty target. To let the task replace and delete what has the ids of its documents, add --replace "
+        "to `pynori etl create` or `update` (replace=true over HTTP)."
+    )

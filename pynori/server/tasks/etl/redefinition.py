@@ -1,0 +1,88 @@
+"""Decides what becomes of a task's position and of what it owns when its definition or its connection string changes.
+
+A position says what one script has written to one target. After a change of either it is wrong, unless the user knows
+better, for example because the target has only moved. So such a change is refused until the user has chosen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from pynori.cluster.model.records import Record
+from pynori.errors import Conflict, InvalidArgument
+from pynori.etl.ownership import merged
+from pynori.server.tasks.etl.kinds import CDC_SINK, Definition, EtlKind
+from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, RETRIES, SINCE
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """What the caller has chosen for a change."""
+
+    on_change: Literal["keep", "restart"] | None
+    replaces: bool  # the task may replace what its target already has
+    records_ownership: bool  # False keeps RavenDB's meaning: a task that has no such record owns all it writes to
+    resets: Collection[str] = ()  # the pipelines that start again in any case
+
+
+def steering_of_new(record: Record, kind: EtlKind, task: Definition, choices: Choices) -> dict[str, Any]:
+    """Return the fields that the server sets in a new task."""
+    generations = dict.fromkeys(kind.pipeline_names(task), new_generation(record, 0))
+    steering: dict[str, Any] = {GENERATIONS: generations, RETRIES: 0, DISCARDS: 0}
+    if choices.records_ownership or kind is CDC_SINK:
+        steering[OWNED] = {name: [] for name in kind.written_names(task) if choices.replaces}
+    return steering
+
+
+def steering_of_changed(
+    record: Record, kind: EtlKind, earlier: Definition, task: Definition, is_moved: bool, choices: Choices
+) -> dict[str, Any]:
+    """Return the fields that the server sets in a task that replaces an earlier one. Raises: Conflict.
+
+    is_moved: it has another target or source.
+    """
+    generations = generations_of(kind, earlier)
+    redefined: Collection[str] = generations if is_moved else ()
+    earlier_names: list[str] = []
+    with suppress(InvalidArgument):  # An invalid task came with a database record, and has never run.
+        valid = kind.validate(dict(earlier))
+        earlier_names = kind.written_names(valid)
+        redefined = redefined or kind.redefined_pipelines(valid, task)
+    if choices.on_change is None and set(redefined).difference(choices.resets):
+        cause = ("source" if kind is CDC_SINK else "target") if is_moved else "script, collections or tables"
+        raise Conflict(
+            f"the position of the task '{earlier['Name']}' belongs to its present {cause}. Choose to keep it or to "
+            "start again: --keep-position or --restart in `pynori etl update`, onChange=keep or restart over HTTP."
+        )
+    restarted = {*choices.resets, *(redefined if choices.on_change == "restart" else ())}
+    steering: dict[str, Any] = {field: earlier.get(field) or 0 for field in (RETRIES, DISCARDS)}
+    steering[GENERATIONS] = {
+        name: new_generation(record, generations.get(name, 0))
+        if name in restarted or name not in generations
+        else generations[name]
+        for name in kind.pipeline_names(task)
+    }
+    if SINCE in earlier:
+        steering[SINCE] = earlier[SINCE]
+
+    owned = earlier.get(OWNED)
+    if kind is not CDC_SINK and choices.records_ownership:
+        if is_moved and choices.on_change != "keep":
+            owned = {}
+        elif owned is None:
+            owned = dict.fromkeys(earlier_names)
+    if owned is not None:
+        steering[OWNED] = merged(owned, dict.fromkeys(kind.written_names(task) if choices.replaces else (), ()))
+    return steering
+
+
+def generations_of(kind: EtlKind, task: Definition) -> dict[str, int]:
+    return {name: (task.get(GENERATIONS) or {}).get(name, 0) for name in kind.pipeline_names(task)}
+
+
+def new_generation(record: Record, earlier: int) -> int:
+    """Return a generation higher than any so far. A restored task may have one above this record's etag."""
+    return int(max(record["Etag"], earlier) + 1)
