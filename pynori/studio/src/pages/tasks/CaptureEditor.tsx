@@ -10,6 +10,7 @@ import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { useTest } from "../../parts/Test";
 import { databasePath, post } from "../../server";
+import { useTaskChoices } from "./choices";
 import { type Common, type EditorProps, taskOptions } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 
@@ -56,13 +57,14 @@ function tablesOf(text: string): Named[] {
 type Sink = Common & { Tables: Named[] };
 
 export function CaptureEditor(props: EditorProps) {
+  const choices = useTaskChoices({ hasPosition: Boolean(props.id), mayReplace: true });
   const editing = useDefinitionDraft<Sink, Common & { text: string }>({
     ...taskOptions(props),
     toDraft: (sink) => ({ Name: "", ...sink, text: JSON.stringify(sink?.Tables ?? [], null, 2) }),
     toDefinition: ({ text, ...sink }) => ({ ...sink, Tables: tablesOf(text) }),
     call: (sink, stored) => ({
       method: "PUT",
-      path: databasePath(props.database, "admin/cdc-sink", { id: stored?.TaskId }),
+      path: databasePath(props.database, "admin/cdc-sink", { id: stored?.TaskId, ...choices.query }),
       body: sink,
     }),
   });
@@ -167,6 +169,7 @@ export function CaptureEditor(props: EditorProps) {
           }
         </Loaded>
       )}
+      {choices.fields}
     </TaskFrame>
   );
 }

@@ -14,6 +14,7 @@ import { useTest } from "../../parts/Test";
 import { databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { addressOf } from "../cluster/topology";
+import { useTaskChoices } from "./choices";
 import { type Bucket, bucketFields, bucketOf } from "./destination";
 import type { StringType } from "./kinds";
 
@@ -205,6 +206,8 @@ function ConnectionDialog({ database, type, listed, onSaved, onClose }: DialogPr
   const [title, setTitle] = useState(targets[0].title);
   const target = targets.find((target) => target.title === title)!;
   const specsOf = (connection?: Connection) => [...(listed ? [] : [NAME_FIELD]), ...target.fields(connection)];
+  const mayReplace = Boolean(listed) && ["Raven", "Sql"].includes(target.type);
+  const choices = useTaskChoices({ hasPosition: Boolean(listed), mayReplace });
   const editing = useDefinitionDraft<Connection, Values>({
     noun: "connection string",
     source: listed && { database, kind: "connection-string", name: `${listed.Type}/${listed.Name}` },
@@ -218,7 +221,7 @@ function ConnectionDialog({ database, type, listed, onSaved, onClose }: DialogPr
     }),
     call: (connection) => ({
       method: "PUT",
-      path: databasePath(database, "admin/connection-strings"),
+      path: databasePath(database, "admin/connection-strings", choices.query),
       body: connection,
     }),
   });
@@ -234,6 +237,7 @@ function ConnectionDialog({ database, type, listed, onSaved, onClose }: DialogPr
       )}
       <DefinitionForm editing={editing} done="The connection string was saved." buttons={test.button} onDone={finish}>
         <Fields specs={specsOf(editing.opened)} values={editing.draft} onChange={editing.change} />
+        {choices.fields}
         {test.result}
       </DefinitionForm>
     </Dialog>

@@ -11,6 +11,7 @@ import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { useTest } from "../../parts/Test";
 import { databasePath, post, useAnswer } from "../../server";
+import { useTaskChoices } from "./choices";
 import { type Common, type EditorProps, KINDS, taskOptions } from "./kinds";
 import { Schedule } from "./Schedule";
 import { TaskFrame } from "./TaskFrame";
@@ -76,7 +77,7 @@ function positionWarning(script: Script, stored?: Transform): string | undefined
   const isKnown = (name: string) => collections.some((known) => known.toLowerCase() === name.toLowerCase());
   const readsMore = !stored.ApplyToAllDocuments && (edited.ApplyToAllDocuments || !edited.Collections.every(isKnown));
   if (script.isReset || !(readsMore || edited.Script !== stored.Script)) return undefined;
-  return "The script continues from its position. This change reaches earlier documents only if you apply it to all documents again.";
+  return "This change reaches earlier documents only if you apply it to all documents again. To keep the position instead, choose that below.";
 }
 
 /** Edits one script and tests it on a document, by default one from its first collection. */
@@ -168,6 +169,7 @@ export function EtlEditor(props: EditorProps) {
   const collection = useFirstCollection();
   const EtlType = KINDS[type].stringType!;
   const complete = (task: Etl) => ({ ...task, EtlType });
+  const choices = useTaskChoices({ hasPosition: Boolean(props.id), mayReplace: ["Raven", "Sql"].includes(EtlType) });
   const editing = useDefinitionDraft<Etl, EtlDraft>({
     ...taskOptions(props),
     toDraft: (task) => ({
@@ -185,7 +187,8 @@ export function EtlEditor(props: EditorProps) {
       })),
     }),
     call(task, stored, draft) {
-      const path = databasePath(database, "admin/etl", { id: stored?.TaskId, reset: namesToReset(draft) });
+      const query = { id: stored?.TaskId, reset: namesToReset(draft), ...choices.query };
+      const path = databasePath(database, "admin/etl", query);
       return { method: "PUT", path, body: complete(task) };
     },
   });
@@ -193,12 +196,6 @@ export function EtlEditor(props: EditorProps) {
   const { Transforms: scripts, SqlTables: tables } = draft;
   return (
     <TaskFrame {...props} editing={editing}>
-      {stored && stored.ConnectionStringName !== draft.ConnectionStringName && (
-        <p class="note warning">
-          The scripts continue from their positions. The new target gets earlier documents only if you apply them to all
-          documents again.
-        </p>
-      )}
       {scripts.map((script, index) => (
         <ScriptEditor
           database={database}
@@ -255,6 +252,7 @@ export function EtlEditor(props: EditorProps) {
           onChange={(RunFrequency) => change({ RunFrequency })}
         />
       )}
+      {choices.fields}
     </TaskFrame>
   );
 }

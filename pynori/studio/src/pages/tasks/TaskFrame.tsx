@@ -11,7 +11,7 @@ import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
 import { type Connection, ConnectionButton, useConnections, useConnectionTest } from "./Connections";
-import { type Common, type EditorProps, KINDS } from "./kinds";
+import { type Common, type EditorProps, isPipeline, KINDS } from "./kinds";
 
 interface ChoiceProps extends EditorProps {
   draft: Common;
@@ -99,7 +99,7 @@ export function TaskFrame<Definition, Draft extends Common, Stored>(props: Frame
         />
         {KINDS[type].stringType && <ConnectionChoice database={database} type={type} draft={draft} change={change} />}
         {children}
-        {group?.IsEncrypted && type.endsWith("Etl") && (
+        {group?.IsEncrypted && isPipeline(type) && (
           <Field
             label="Allow a connection that is not encrypted"
             {...checkbox(draft.AllowEtlOnNonEncryptedChannel)}

@@ -14,6 +14,10 @@ import { type Common, type EditorProps, taskOptions } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 
 const TEST_DOCUMENTS = 5;
+const PRESENT_POSITIONS = [
+  ["", "from where it is, if the query is the same"],
+  ["DoNotChange", "from where it is, also with a new query"],
+] as const;
 
 interface Replication extends Common {
   DelayReplicationFor?: string | null;
@@ -69,7 +73,7 @@ export function SubscriptionEditor(props: EditorProps) {
       Name: "",
       Query: queryOf(collection),
       ...subscription,
-      ChangeVector: subscription ? "DoNotChange" : "BeginningOfTime",
+      ChangeVector: subscription ? "" : "BeginningOfTime",
     }),
     toDefinition: ({ ChangeVector: _, ...subscription }) => ({ ...subscription, Name: subscription.Name.trim() }),
     carryOver: (merged, { ChangeVector }) => ({ ...merged, ChangeVector }),
@@ -94,7 +98,7 @@ export function SubscriptionEditor(props: EditorProps) {
           value={ChangeVector}
           onChange={(value) => change({ ChangeVector: value })}
           options={[
-            ...(opened ? [["DoNotChange", "from where it is"] as const] : []),
+            ...(opened ? PRESENT_POSITIONS : []),
             ["BeginningOfTime", "from the beginning"],
             ["LastDocument", "that change from now on"],
           ]}
