@@ -1,6 +1,7 @@
 """Settings of a server: `load` finds them, `OPTIONS` is their table, `python -m pynori.config` prints their page."""
 
-from pynori.config.options import OPTIONS, SWITCH, Kind, Option, Settings
+from pynori.config.kinds import SWITCH, Kind
+from pynori.config.options import OPTIONS, Option, Settings
 from pynori.config.sources import Loaded, load
 from pynori.runtime.net.address import is_loopback
 

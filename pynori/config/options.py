@@ -6,19 +6,35 @@ of `Settings` and a row of `OPTIONS`; the command line, `pynori options` and the
 
 from __future__ import annotations
 
-import pwd
-import re
-from collections.abc import Callable
 from dataclasses import dataclass, field
-from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
 from pynori import limits
+from pynori.config.kinds import (
+    FOLDER,
+    MEGABYTES_LIMIT,
+    SERVER_ADDRESS,
+    SWITCH,
+    TCP_ADDRESS,
+    TEXT,
+    Kind,
+    integer_between,
+    one_of,
+    optional_limit,
+    parse_embedding_url,
+    parse_host_names,
+    parse_networks,
+    parse_node_urls,
+    parse_plain_address,
+    parse_seeds,
+    parse_thumbprints,
+    parse_user_ids,
+    seconds_or_never,
+    some_of,
+)
 from pynori.letters import to_lower
-from pynori.runtime.net.address import SECURE, SERVER, Address, require_plain, with_scheme
-
-EVERYBODY = "*"  # in a list of hosts or users
+from pynori.runtime.net.address import SERVER
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,184 +136,6 @@ class Settings:
         return self.certificate_path is not None
 
 
-# ---------------------------------------------------------------- kinds of values
-
-
-@dataclass(frozen=True, slots=True)
-class Kind:
-    """`parse` turns the text of a value into the value, or raises ValueError. `allowed` says what it takes."""
-
-    allowed: str
-    parse: Callable[[str], Any]
-
-
-def _switch(text: str) -> bool:
-    lowered = to_lower(text)
-    if lowered in ("true", "1", "yes", "on"):
-        return True
-    if lowered in ("false", "0", "no", "off"):
-        return False
-    raise ValueError(text)
-
-
-def _integer(low: int, high: int) -> Kind:
-    def parse(text: str) -> int:
-        value = int(text)
-        if not low <= value <= high:
-            raise ValueError(text)
-        return value
-
-    return Kind(f"an integer from {low} to {high}", parse)
-
-
-def _seconds_or_never() -> Kind:
-    longest = 2**31 - 1  # 68 years
-    seconds = _integer(1, longest)
-    allowed = f"0 or -1 for no limit, or {seconds.allowed}"
-    return Kind(allowed, lambda text: longest if text in ("0", "-1") else seconds.parse(text))
-
-
-def _limit(low: int) -> Kind:
-    number = _integer(low, 2**31 - 1)
-    return Kind(f"0 for no limit, or {number.allowed}", lambda text: 0 if int(text) == 0 else number.parse(text))
-
-
-def _one_of(*choices: str) -> Kind:
-    by_word = {to_lower(choice): choice for choice in choices}
-
-    def parse(text: str) -> str:
-        if to_lower(text) not in by_word:
-            raise ValueError(text)
-        return by_word[to_lower(text)]
-
-    return Kind("one of " + ", ".join(choices), parse)
-
-
-def _some_of(*choices: str) -> Kind:
-    one = _one_of(*choices)
-    return Kind(
-        f"any of {', '.join(choices)}, separated by semicolons",
-        lambda text: ";".join(map(one.parse, text.replace(";", " ").replace(",", " ").split() or choices)),
-    )
-
-
-def _address(scheme: str, port: int) -> Kind:
-    """An address; a text may leave out the scheme and the port."""
-
-    def parse(text: str) -> str:
-        text = with_scheme(text, scheme)
-        address = Address.parse(text, scheme, exact=True)
-        return str(address if address.is_secure else Address.parse(text, scheme, port))
-
-    secure = f"{SECURE[scheme]}://HOST:PORT, " if scheme in SECURE else ""
-    return Kind(f"{secure}{scheme}://HOST:PORT or HOST:PORT", parse)
-
-
-def _plain_address(text: str) -> str:
-    address = Address.parse(with_scheme(text), exact=True)
-    require_plain(address)
-    return str(address)
-
-
-def _text(text: str) -> str:
-    if not text or len(text) > 256 or not text.isprintable():
-        raise ValueError(text)
-    return text
-
-
-def _embedding_url(text: str) -> str:
-    scheme, _, rest = with_scheme(_text(text), "http").partition("://")
-    host, _, path = rest.partition("/")
-    if scheme not in ("http", "https") or not host or "@" in host or " " in rest:
-        raise ValueError(text)
-    return f"{scheme}://{host}/{'v1/embeddings' if path in ('', 'v1', 'v1/') else path}"
-
-
-def thumbprint(text: str, sizes: tuple[int, ...] = (40, 64)) -> str:
-    """The upper-case digits of a certificate's hash, as openssl or a browser shows it. Raises: ValueError."""
-    # Windows puts an invisible mark before the digits.
-    digits = bytes.fromhex(text.rpartition("=")[2].replace(":", "").replace("\u200e", "")).hex().upper()
-    if len(digits) not in sizes:
-        raise ValueError(text)
-    return digits
-
-
-def _thumbprints(text: str) -> tuple[str, ...]:
-    return tuple(map(thumbprint, _list_items(text)))
-
-
-def _list_items(text: str) -> list[str]:
-    items = (item.strip("[]'\" ") for item in text.replace(",", ";").split(";"))  # a file may have a list
-    return list(filter(None, items))
-
-
-def _networks(text: str) -> tuple[str, ...]:
-    networks = [ip_network(item) for item in _list_items(text)]
-    if any(network.prefixlen == 0 for network in networks):
-        raise ValueError(text)  # every client could name any address as its own
-    return tuple(map(str, networks))
-
-
-def _host_names(text: str) -> tuple[str, ...]:
-    """Return the host names in a list, whose items may also be URLs or have ports."""
-    names = []
-    for item in _list_items(text):
-        name = item if item == EVERYBODY else Address.parse(with_scheme(item)).host.encode("idna").decode("ascii")
-        if name != EVERYBODY and not re.fullmatch(r"[\w.:-]+", name):
-            raise ValueError(text)
-        names.append(name)
-    return tuple(names)
-
-
-def _user_ids(text: str) -> tuple[str, ...]:
-    """Return the ids of the users in a list, which gives each by name or by id."""
-    items = _list_items(text)
-    try:
-        return tuple(
-            item if item == EVERYBODY or item.isdecimal() else str(pwd.getpwnam(item).pw_uid) for item in items
-        )
-    except KeyError:
-        raise ValueError(text) from None
-
-
-def _node_urls(text: str) -> tuple[str, ...]:
-    """Parse pairs of a node and an https address, and return each as NODE=URL."""
-    pairs = []
-    for item in _list_items(text):
-        node, _, url = (part.strip() for part in item.partition("="))
-        address = Address.parse(with_scheme(url, "https"), exact=True)
-        if not node or not address.is_secure:
-            raise ValueError(text)
-        pairs.append(f"{node}={address}")
-    return tuple(pairs)
-
-
-def _seeds(text: str) -> tuple[str, ...]:
-    """Each as HOST:PORT. Whether it has TLS follows from this node's settings."""
-    parts = text.replace(",", " ").replace(";", " ").split()
-    addresses = [Address.parse(with_scheme(each.rpartition("://")[2]), port=0, exact=True) for each in parts]
-    if not all(each.port for each in addresses):
-        raise ValueError(text)
-    return tuple(dict.fromkeys(each.host_and_port for each in addresses))
-
-
-def _path(text: str) -> Path:
-    if not text or "\0" in text:
-        raise ValueError(text)
-    return Path(text).expanduser()
-
-
-SWITCH = Kind("true or false", _switch)
-TEXT = Kind("1 to 256 printable characters", _text)
-FOLDER = Kind("a path", _path)
-MEGABYTES_LIMIT = _limit(limits.SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX // limits.MIB)  # short work is not counted
-SERVER_ADDRESS = _address("http", SERVER.port)
-TCP_ADDRESS = _address("tcp", 0)
-
-
-# ---------------------------------------------------------------- the table
-
-
 @dataclass(frozen=True, slots=True)
 class Option:
     """A setting as people meet it."""
@@ -395,7 +233,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.SeedNodes",
         "seed_nodes",
-        Kind("addresses of the form HOST:PORT, separated by commas", _seeds),
+        Kind("addresses of the form HOST:PORT, separated by commas", parse_seeds),
         ("seed-nodes", "cluster.seed_nodes"),
         "The HTTP or gRPC addresses of other nodes. A node without data joins their cluster when it starts. If none of "
         "them has a cluster yet, they form one as soon as all of them are running.",
@@ -410,14 +248,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Logs.Format",
         "log_format",
-        _one_of("text", "json"),
+        one_of("text", "json"),
         ("log-format",),
         "The format of the log lines on standard error: plain text, or one JSON object per line.",
     ),
     Option(
         "Logs.MinLevel",
         "log_level",
-        _one_of("trace", "debug", "info", "warn", "error"),
+        one_of("trace", "debug", "info", "warn", "error"),
         ("log-level",),
         "The lowest level of the log lines that the server writes.",
     ),
@@ -431,7 +269,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "ShutdownGrace",
         "shutdown_grace_seconds",
-        _integer(0, 3_600),
+        integer_between(0, 3_600),
         ("shutdown-grace",),
         "How long requests in progress may take to finish after SIGTERM or SIGINT.",
         "seconds",
@@ -439,7 +277,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.UnsecuredAccessAllowed",
         "unsecured_access",
-        _one_of("Local", "PrivateNetwork", "PublicNetwork"),
+        one_of("Local", "PrivateNetwork", "PublicNetwork"),
         ("unsecured-access-allowed",),
         "Who may reach the server without TLS. Local allows only this machine. An address that other machines reach "
         "needs PrivateNetwork or PublicNetwork.",
@@ -447,7 +285,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.AllowedHosts",
         "allowed_hosts",
-        Kind("host names, separated by semicolons, or * for any", _host_names),
+        Kind("host names, separated by semicolons, or * for any", parse_host_names),
         ("allowed-hosts",),
         "Further names by which clients call a server without TLS, such as an alias or the name of a proxy. It always "
         "responds to IP addresses, to localhost and to the names in its other settings.",
@@ -455,7 +293,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.AllowedUsers",
         "allowed_users",
-        Kind("names or ids of users of this machine, separated by semicolons, or * for all", _user_ids),
+        Kind("names or ids of users of this machine, separated by semicolons, or * for all", parse_user_ids),
         ("allowed-users",),
         "The users who may connect to a server without TLS at a loopback address, besides its own user and root. They "
         "have all permissions.",
@@ -463,14 +301,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.WellKnownCertificates.Admin",
         "admin_thumbprints",
-        Kind("SHA-1 or SHA-256 thumbprints, separated by semicolons", _thumbprints),
+        Kind("SHA-1 or SHA-256 thumbprints, separated by semicolons", parse_thumbprints),
         ("admin-certificates",),
         "Client certificates that are cluster admins on this node without a registration.",
     ),
     Option(
         "Security.Proxy.Addresses",
         "proxy_addresses",
-        Kind("IP addresses or networks such as 10.0.0.0/24 (not /0), separated by semicolons", _networks),
+        Kind("IP addresses or networks such as 10.0.0.0/24 (not /0), separated by semicolons", parse_networks),
         ("proxy-addresses",),
         "The proxies that end TLS for clients with tokens. Only they may use `Security.Proxy.Url`, and only their "
         "`X-Forwarded-For` is believed.",
@@ -478,14 +316,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.Proxy.Url",
         "proxy_url",
-        Kind("HOST:PORT, without TLS", _plain_address),
+        Kind("HOST:PORT, without TLS", parse_plain_address),
         ("proxy-url",),
         "A second address, at which those proxies send requests as plain HTTP. Each request needs a token.",
     ),
     Option(
         "Security.Proxy.NodeUrls",
         "proxy_node_urls",
-        Kind("NODE=URL with an https URL, separated by semicolons", _node_urls),
+        Kind("NODE=URL with an https URL, separated by semicolons", parse_node_urls),
         ("proxy-node-urls",),
         "The address of each node at the proxy, by its tag or NodeId. Clients behind the proxy are told these. For a "
         "node that is not listed, they are told the address that they have used.",
@@ -501,7 +339,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.AuditLog.RetentionTimeInHrs",
         "audit_kept_hours",
-        _integer(1, 100 * 365 * 24),
+        integer_between(1, 100 * 365 * 24),
         ("audit-retention",),
         "The server deletes the files of the audit log that are older than this.",
         "hours",
@@ -517,7 +355,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Storage.FreeSpaceWarnPercent",
         "disk_free_warn_percent",
-        _integer(0, 100),
+        integer_between(0, 100),
         ("disk-free-warn-percent",),
         "The health check reports a problem when a smaller share of the data disk is free.",
         "percent",
@@ -525,7 +363,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Storage.FreeSpaceRefusePercent",
         "disk_free_refuse_percent",
-        _integer(0, 100),
+        integer_between(0, 100),
         ("disk-free-refuse-percent",),
         "The server refuses documents when a smaller share of the data disk is free. Reads and deletions continue.",
         "percent",
@@ -533,7 +371,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Storage.FreeSpaceRefuseInMb",
         "disk_free_refuse_megabytes",
-        _integer(0, 2**31 - 1),
+        integer_between(0, 2**31 - 1),
         ("disk-free-refuse-mb",),
         "The server also refuses documents when less space than this is free.",
         "megabytes",
@@ -541,7 +379,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Storage.ScrubMegabytesPerSecond",
         "scrub_megabytes_per_second",
-        _integer(0, 10_000),
+        integer_between(0, 10_000),
         ("scrub-megabytes-per-second",),
         "How fast the server reads all pages once a week, to find damage. 0 turns this off.",
         "MB/s",
@@ -549,7 +387,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Features.Availability",
         "features_availability",
-        _one_of("Stable", "Experimental"),
+        one_of("Stable", "Experimental"),
         ("features",),
         "Experimental enables the admin console, which test drivers use. The server must then listen on a loopback "
         "address.",
@@ -557,7 +395,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.ElectionTimeoutInMs",
         "election_timeout_ms",
-        _integer(100, 60_000),
+        integer_between(100, 60_000),
         ("election-timeout-ms",),
         "How long the leader may be silent before another node starts a leader election. Each node waits for a random "
         "time of up to twice this. Use several times the latency between the nodes: 600 on one site, 3000 between "
@@ -567,7 +405,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.OperationTimeoutInSec",
         "operation_timeout_seconds",
-        _integer(1, 1_000_000),
+        integer_between(1, 1_000_000),
         ("operation-timeout",),
         "How long a request waits for the cluster to agree on a change, such as a new database or index, or to confirm "
         "a read. A change waits for at least six election timeouts. Raise it on machines that are short of CPU time.",
@@ -576,7 +414,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.ProbePeriodInMs",
         "probe_period_ms",
-        _integer(50, 60_000),
+        integer_between(50, 60_000),
         ("probe-period-ms",),
         "How often each node probes another one. A node that does not respond is suspected after this time, and "
         "counts as failed a few periods later.",
@@ -594,7 +432,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.TimeBeforeRotatingPreferredNodeInSec",
         "rotate_after_seconds",
-        _integer(2, 100_000),
+        integer_between(2, 100_000),
         ("rotate-after",),
         "How long the preferred node of a database may be silent before clients are sent to another member. After "
         "the same time, the other members take over the tasks and subscriptions of any silent member.",
@@ -603,21 +441,21 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Sharding.DefaultShardCount",
         "default_shard_count",
-        _integer(0, limits.DATABASE_SHARDS_MAX),
+        integer_between(0, limits.DATABASE_SHARDS_MAX),
         ("default-shards",),
         "The number of shards of a new database whose record names neither shards nor nodes. With 0 it is not sharded.",
     ),
     Option(
         "Replication.Consistency",
         "consistency",
-        _one_of("Eventual", "Strong"),
+        one_of("Eventual", "Strong"),
         ("consistency",),
         "The consistency of a new database whose record has none. Replicated shards on three nodes default to Strong.",
     ),
     Option(
         "Cluster.TimeBeforeMovingToRehabInSec",
         "rehab_after_seconds",
-        _integer(2, 1_000_000),
+        integer_between(2, 1_000_000),
         ("rehab-after",),
         "How long a node may be silent before its databases stop counting it as a member. It becomes a member again "
         "when it has caught up.",
@@ -626,7 +464,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.TimeBeforeAddingReplicaInSec",
         "replace_after_seconds",
-        _integer(2, 10_000_000),
+        integer_between(2, 10_000_000),
         ("replace-after",),
         "How long a node may be silent before other nodes get copies of its shards and databases. Only databases with "
         "DynamicNodesDistribution are copied.",
@@ -635,7 +473,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Cluster.CompareExchangeExpiredDeleteFrequencyInSec",
         "compare_exchange_expiry_seconds",
-        _integer(1, 1_000_000),
+        integer_between(1, 1_000_000),
         ("compare-exchange-expiry",),
         "How often the cluster removes expired compare-exchange values.",
         "seconds",
@@ -643,14 +481,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Testing.ParentProcessId",
         "parent_process_id",
-        _integer(1, 2**31 - 1),
+        integer_between(1, 2**31 - 1),
         ("Embedded.ParentProcessId",),
         "The server stops when the process with this id has exited, or writes `shutdown no-confirmation` to its input.",
     ),
     Option(
         "Databases.QueryTimeoutInSec",
         "query_timeout_seconds",
-        _seconds_or_never(),
+        seconds_or_never(),
         ("query-timeout-seconds",),
         "How much CPU time a query and its scripts may use before the response begins, and between two chunks of a "
         "streamed response. Time spent waiting for the CPU or the disk does not count.",
@@ -666,7 +504,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Network.Threads",
         "network_threads",
-        _integer(0, 64),
+        integer_between(0, 64),
         ("network-threads",),
         "How many threads may read, write, encrypt and compress for connections. Without this setting they are two "
         "fewer than the cores of the machine or its container, but at least 1 and at most 4. A single core gets none.",
@@ -674,7 +512,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Network.HandOver",
         "network_hand_over",
-        _one_of("UnderLoad", "Always", "Rotating"),
+        one_of("UnderLoad", "Always", "Rotating"),
         ("network-hand-over",),
         "When connections go to those threads. Always suits benchmarks. Rotating moves a connection with each "
         "read and write, which is slow and meant for tests.",
@@ -682,7 +520,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Memory.BudgetInMb",
         "memory_budget_megabytes",
-        _integer(1, 2**31 - 1),
+        integer_between(1, 2**31 - 1),
         ("memory-budget-mb",),
         "The memory that writing and indexing of all databases share. Without this setting it is half of what the "
         "machine or its container has.",
@@ -691,7 +529,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Databases.MaxIdleTimeInSec",
         "database_idle_seconds",
-        _seconds_or_never(),
+        seconds_or_never(),
         ("database-idle-seconds",),
         "How long a database stays loaded while nobody uses it. The next request loads it again.",
         "seconds",
@@ -699,7 +537,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Databases.MaxLoaded",
         "databases_loaded_max",
-        _integer(1, limits.DATABASES_MAX),
+        integer_between(1, limits.DATABASES_MAX),
         ("databases-loaded-max",),
         "With more databases loaded, the server unloads the least recently used ones. A database that is in use "
         "stays, and one that replicates does not count.",
@@ -721,28 +559,28 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Backup.AllowedDestinations",
         "backup_destinations",
-        _some_of("None", "Local", "AmazonS3", "AmazonGlacier", "Azure", "GoogleCloud", "FTP"),
+        some_of("None", "Local", "AmazonS3", "AmazonGlacier", "Azure", "GoogleCloud", "FTP"),
         ("backup-destinations",),
         "Where backups may go. Of RavenDB's destinations, Pynori has Local and AmazonS3.",
     ),
     Option(
         "Backup.MaxNumberOfConcurrentBackups",
         "backups_running_max",
-        _integer(1, 1_024),
+        integer_between(1, 1_024),
         ("concurrent-backups",),
         "How many backups a node runs at once. The others wait.",
     ),
     Option(
         "Limits.MaxConnections",
         "limit_connections",
-        _limit(1),
+        optional_limit(1),
         ("limit-connections",),
         "How many connections one database may have on this node.",
     ),
     Option(
         "Limits.MaxConcurrentRequests",
         "limit_requests",
-        _limit(1),
+        optional_limit(1),
         ("limit-requests",),
         "How many requests of one database may be in progress on this node.",
     ),
@@ -773,7 +611,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Limits.MaxBackgroundMbPerSecond",
         "limit_background_megabytes",
-        _limit(1),
+        optional_limit(1),
         ("limit-background-mb",),
         "The disk throughput that the indexing, backups and scrubbing of one database may use together.",
         "megabytes a second",
@@ -781,14 +619,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Limits.Priority",
         "limit_priority",
-        _one_of("High", "Normal", "Low"),
+        one_of("High", "Normal", "Low"),
         ("limit-priority",),
         "The rank of a database when several compete for the CPUs.",
     ),
     Option(
         "Embedding.Url",
         "embedding_url",
-        Kind("a URL, or HOST:PORT for the path /v1/embeddings", _embedding_url),
+        Kind("a URL, or HOST:PORT for the path /v1/embeddings", parse_embedding_url),
         ("embedding-url",),
         "The service that turns text into vectors. It receives every string that a query or an index embeds.",
     ),
@@ -834,7 +672,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.Certificate.ExpiringThresholdInDays",
         "certificate_warning_days",
-        _integer(0, 3_650),
+        integer_between(0, 3_650),
         ("certificate-warning-days",),
         "The health check reports a problem when the server's certificate has less time left, and is in the last "
         "quarter of its lifetime.",
@@ -865,7 +703,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.MasterKey.Exec.TimeoutInSec",
         "master_key_timeout_seconds",
-        _integer(1, 3_600),
+        integer_between(1, 3_600),
         ("master-key-timeout",),
         "How long the server waits for that program. Time in which the program waits for the CPU does not count.",
         "seconds",
@@ -873,7 +711,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Health.Url",
         "health_url",
-        Kind("HOST:PORT, without TLS", _plain_address),
+        Kind("HOST:PORT, without TLS", parse_plain_address),
         ("health-url",),
         "A second address, which serves /health/quick, /livez and /readyz without authentication. It is for load "
         "balancers that have no certificate.",
@@ -889,7 +727,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Monitoring.SlowQueryInMs",
         "slow_query_ms",
-        _integer(10, 2**31 - 1),
+        integer_between(10, 2**31 - 1),
         ("slow-query-ms",),
         "A query that takes this long goes into the slow-query log, and raises a hint.",
         "milliseconds",
@@ -897,7 +735,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Monitoring.LagAlertInSec",
         "lag_alert_seconds",
-        _seconds_or_never(),
+        seconds_or_never(),
         ("lag-alert-seconds",),
         "An index, a replication link or an ETL task that is this far behind raises an alert.",
         "seconds",
@@ -905,14 +743,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "KeyValue.TotalShards",
         "total_shards",
-        _integer(1, limits.SHARDS_MAX),
+        integer_between(1, limits.SHARDS_MAX),
         ("total-shards", "cluster.total_shards"),
         "The number of shards of the key-value service. It is fixed when the cluster first uses the service.",
     ),
     Option(
         "KeyValue.ReplicationFactor",
         "replication_factor",
-        _integer(1, limits.SHARD_REPLICAS_MAX),
+        integer_between(1, limits.SHARD_REPLICAS_MAX),
         ("replication-factor", "cluster.replication_factor"),
         "The number of replicas of each shard, if there are that many nodes. It is fixed when the cluster first uses "
         "the service.",
@@ -920,14 +758,14 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "KeyValue.RebalanceShardsPerSecond",
         "rebalance_shards_per_second",
-        _integer(1, 10_000),
+        integer_between(1, 10_000),
         ("rebalance-shards-per-second",),
         "How many moves of replicas the cluster begins in a second. The setting of the cluster's leader applies.",
     ),
     Option(
         "KeyValue.RebalanceMegabytesPerSecond",
         "rebalance_megabytes_per_second",
-        _integer(1, 100_000),
+        integer_between(1, 100_000),
         ("rebalance-megabytes-per-second",),
         "How fast this node sends the contents of shards to new and lagging replicas.",
         "MB/s",
@@ -935,7 +773,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "KeyValue.LogSizeInMb",
         "shard_log_size_megabytes",
-        _integer(1, 1_000_000),
+        integer_between(1, 1_000_000),
         ("shard-log-size-mb",),
         "The size of the Raft logs of all shards on this node. Watches and lagging replicas resume from them. They "
         "are kept shorter when disk space is short.",
@@ -944,7 +782,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "KeyValue.LogRetentionInSec",
         "shard_log_retention_seconds",
-        _integer(1, 315_360_000),
+        integer_between(1, 315_360_000),
         ("shard-log-retention",),
         "The age at which entries are removed from the Raft logs of the shards. Without this setting only the size "
         "limits them.",
@@ -953,7 +791,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Lsm.MemoryInMb",
         "lsm_memory_megabytes",
-        _integer(1, 1_000_000),
+        integer_between(1, 1_000_000),
         ("lsm-memory-mb",),
         "The memory for the memtables and the block cache of all shards of this node. Without this setting it is 256, "
         "or less under a small memory budget.",
@@ -962,7 +800,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Lsm.FlushInMb",
         "lsm_flush_megabytes",
-        _integer(1, 1_024),
+        integer_between(1, 1_024),
         ("lsm-flush-mb",),
         "The size at which a memtable is flushed to a sorted run. Without this setting it is a quarter of "
         "Lsm.MemoryInMb, at most 64.",
@@ -971,28 +809,28 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Lsm.ThrottleAtRuns",
         "lsm_runs_throttle",
-        _integer(2, 199),
+        integer_between(2, 199),
         ("lsm-throttle-runs",),
         "The number of sorted runs at which writes are slowed down, so that compaction can keep up.",
     ),
     Option(
         "Lsm.StallAtRuns",
         "lsm_runs_stall",
-        _integer(3, 200),
+        integer_between(3, 200),
         ("lsm-stall-runs",),
         "The number of sorted runs at which writes wait for compaction. It must be above Lsm.ThrottleAtRuns.",
     ),
     Option(
         "Lsm.CompactionThreads",
         "lsm_compaction_threads",
-        _integer(1, 32),
+        integer_between(1, 32),
         ("lsm-compaction-threads",),
         "How many compactions run at once.",
     ),
     Option(
         "Lsm.CompactionMegabytesPerSecond",
         "lsm_compaction_megabytes_per_second",
-        _limit(1),
+        optional_limit(1),
         ("lsm-compaction-megabytes-per-second",),
         "How fast compactions write, which leaves the rest of the disk's throughput to requests.",
         "MB/s",
@@ -1000,7 +838,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Lsm.GarbagePercent",
         "lsm_garbage_percent",
-        _integer(5, 1_000),
+        integer_between(5, 1_000),
         ("lsm-garbage-percent",),
         "The share of overwritten, deleted and expired data at which sorted runs are compacted to free space.",
         "percent",

@@ -26,7 +26,8 @@ from typing import Any
 
 import msgspec
 
-from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
+from pynori.config.kinds import SERVER_ADDRESS, SWITCH
+from pynori.config.options import OPTIONS, Option, Settings
 from pynori.errors import BadSetting
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem

@@ -17,7 +17,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from pynori.config import Settings
-from pynori.config.options import EVERYBODY
+from pynori.config.kinds import EVERYBODY
 from pynori.errors import Forbidden
 from pynori.letters import to_lower
 from pynori.runtime.net.address import is_loopback, with_scheme

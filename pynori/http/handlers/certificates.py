@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from pynori.config.options import thumbprint
+from pynori.config.kinds import thumbprint
 from pynori.errors import BadRequest, InvalidArgument
 from pynori.http.authentication.certificate_bodies import definition_of, given_end, given_rights
 from pynori.http.core.request import Request
