@@ -12,6 +12,7 @@ A backend answers *questions*, which are a `Load` or a `Query`, and writes a `Tr
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 import weakref
 from abc import ABC, abstractmethod
@@ -30,6 +31,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.unpickling import reconnect
 from pynori.api.values import to_json
 from pynori.api.write_order import WriteOrder
+from pynori.documents.conflict_check import incomplete_for_conflict
 from pynori.documents.wire import ChangePage, ExpiryResult, QueryBody, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
@@ -567,6 +569,19 @@ class Backend(ABC):
 
     def count(self) -> int:
         return sum(self.collections().values())
+
+    def count_of(self, collection: str) -> int:
+        return sum(count for name, count in self.collections().items() if folded(name) == folded(collection))
+
+    def require_no_conflicts(self, collection: str | None) -> None:
+        """Raise IncompleteResult if a document of a collection, or for None of any, is in conflict.
+
+        No conflict can arise in a folder while it is open, so this may come before the read.
+        """
+        for id in self.operations.conflicted_ids(0, sys.maxsize):
+            for *_, name in self.operations.conflict_versions(id):
+                if collection is None or folded(name) == folded(collection):
+                    raise incomplete_for_conflict(name, id)
 
     def scan(
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,

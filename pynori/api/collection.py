@@ -143,8 +143,8 @@ class Collection(Generic[T]):
     def __len__(self) -> int:
         if self._database.is_in_transaction():
             return self.count()
-        counts = self._database.backend.collections()
-        return sum(count for name, count in counts.items() if folded(name) == folded(self.name))
+        self._database.guard_scan(self.name)
+        return self._database.backend.count_of(self.name)
 
     def __iter__(self) -> Iterator[T]:
         return self.scan()

@@ -244,7 +244,9 @@ class Connected(Locked):
         return None if running is None else running.queries
 
     def guard_scan(self, collection: str | None) -> None:
-        """Inside a transaction's function, guard a whole collection or, for None, all. Call it before the read."""
+        """Prepare for a read of a whole collection or, for None, of all. Inside a transaction's function, guard it."""
+        if not self.options.allow_partial:
+            self.backend.require_no_conflicts(collection)
         if (guards := self.query_guards()) is not None:
             guards.guard_scan(collection)
 

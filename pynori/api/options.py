@@ -29,6 +29,7 @@ class Keywords(TypedDict, total=False):
     create: bool
     timeout: float
     allow_stale: bool
+    allow_partial: bool
     scan_first: bool
     embed: Embed | None
     join: bool
@@ -63,6 +64,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     # The seconds of each wait: for an index, for the process that has a folder open, or for a node.
     timeout: float = limits.CLIENT_TIMEOUT_MS / 1_000
     allow_stale: bool = False  # queries do not wait for their index
+    allow_partial: bool = False  # reads leave out documents in conflict, and those that a static index lacks
     scan_first: bool = True  # only a query that recurs gets an automatic index
     embed: Embed | None = None  # turns texts into vectors in the process that holds the files
     join: bool = True  # share a folder with other processes

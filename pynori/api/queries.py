@@ -141,6 +141,8 @@ def unchecked_request(
         members.wait_for_non_stale_results_timeout = _timeout_text(options.timeout)
     if options.scan_first:
         members.scan_first = SCAN_UNLESS_TIED
+    if not options.allow_partial:
+        members.require_all_documents = True
     if is_exact:
         members.exact_numbers = True
     return Query(b"", members)

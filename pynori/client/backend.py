@@ -46,7 +46,14 @@ from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
-from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, STAMP_FIELD, ChangePage
+from pynori.documents.wire import (
+    ALL_COLLECTIONS,
+    KNOWN_INDEX_FIELD,
+    LATEST_INDEX,
+    REQUIRE_ALL_KEY,
+    STAMP_FIELD,
+    ChangePage,
+)
 from pynori.errors import (
     ConcurrencyError,
     Forbidden,
@@ -290,8 +297,18 @@ class ServerBackend(Backend):
         return Call("POST", path, body, more_ms, document_id=calls[0].document_id, may_span_shards=True)
 
     def collections(self) -> dict[str, int]:
-        counts = self._send("GET", "/collections/stats").json()["Collections"]
-        return {name: count for name, count in counts.items() if count and name != HILO}
+        return self._counts(ALL_COLLECTIONS)
+
+    def count_of(self, collection: str) -> int:
+        return sum(count for name, count in self._counts(collection).items() if folded(name) == folded(collection))
+
+    def _counts(self, required_collection: str) -> dict[str, int]:
+        query = {} if self._options.allow_partial else {REQUIRE_ALL_KEY: required_collection}
+        reply, _ = self.router.send(Call("GET", database_path(self.name, "/collections/stats", query)))
+        return {name: count for name, count in reply.json()["Collections"].items() if count and name != HILO}
+
+    def require_no_conflicts(self, collection: str | None) -> None:
+        """Do nothing, since the server checks this as a part of each scan and count."""
 
     def scan(
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
@@ -310,6 +327,7 @@ class ServerBackend(Backend):
             limit,
             newest_first,
             self._balances_scans,
+            requires_all=not self._options.allow_partial,
         )
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:

@@ -12,6 +12,7 @@ from contextlib import closing
 from itertools import islice
 from operator import index
 from typing import NamedTuple, TypeVar
+from urllib.parse import urlencode
 
 import msgspec
 
@@ -27,7 +28,7 @@ from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.client.streams import streamed_results
 from pynori.documents.numbers import ID_PREFIX
-from pynori.documents.wire import LIMIT_KEY, SCAN_KEY, SCAN_PAGE_KEYS
+from pynori.documents.wire import ALL_COLLECTIONS, LIMIT_KEY, REQUIRE_ALL_KEY, SCAN_KEY, SCAN_PAGE_KEYS
 
 T = TypeVar("T")
 _COUNT_MAX = 2**31 - 1  # in a request
@@ -58,6 +59,7 @@ def begin_scan(
     limit: int | None,
     newest_first: bool,
     may_balance: bool = True,
+    requires_all: bool = False,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
     skip = min(index(skip), SCAN_COUNT_MAX)
@@ -70,9 +72,10 @@ def begin_scan(
         request = _request_with_counters(database, {}, end)
     else:
         request = _request_for_prefix(router, database, prefix, start_after, skip, end)
-    reply, _ = router.send(
-        Call("GET", request.path, streams=True), is_balanced=may_balance and not running_transactions.get()
-    )
+    path = request.path
+    if requires_all:
+        path += ("&" if "?" in path else "?") + urlencode({REQUIRE_ALL_KEY: collection or ALL_COLLECTIONS})
+    reply, _ = router.send(Call("GET", path, streams=True), is_balanced=may_balance and not running_transactions.get())
     if reply.pieces is None:
         raise reply.error()
     texts = streamed_results(reply.pieces)

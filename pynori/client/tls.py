@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Iterable
+from collections.abc import Collection
 from pathlib import Path
 
 from pynori.api.options import Options
@@ -30,7 +30,7 @@ def variable_of(keyword: str) -> str:
     return f"PYNORI_CLIENT_{keyword.upper()}"
 
 
-def client_tls(options: Options, addresses: Iterable[Address]) -> ClientTls:
+def client_tls(options: Options, addresses: Collection[Address]) -> ClientTls:
     """Return the TLS settings for the nodes of one cluster, with the token if there is one.
 
     Raises InvalidArgument, which names the file and the cause, or BadRequest for a PFX file without the extra.

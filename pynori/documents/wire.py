@@ -43,6 +43,10 @@ LIMIT_KEY = "limit"
 # The URL parameters of a streamed query that only scans a collection. They repeat its name and the query's bounds.
 SCAN_KEY = "scan"
 SCAN_PAGE_KEYS = ("scanstart", "scansize")
+# The URL parameter of a scan or a count that is refused while documents are in conflict. It names the collection that
+# is read, or is ALL_COLLECTIONS.
+REQUIRE_ALL_KEY = "requireall"
+ALL_COLLECTIONS = "@all_docs"
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"
@@ -156,3 +160,4 @@ class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     exact_numbers: bool | None = None
     disable_auto_index_creation: bool | None = None
     scan_first: bool | str | None = None
+    require_all_documents: bool | None = None

@@ -302,6 +302,11 @@ class Held(Backend):
         return sizes(self.store.collections())
 
     @with_our_errors
+    def require_no_conflicts(self, collection: str | None) -> None:
+        if self.store.conflict_counts()[0]:
+            super().require_no_conflicts(collection)
+
+    @with_our_errors
     def count(self) -> int:
         return self.store.counts()[0]
 

@@ -692,6 +692,18 @@ class IndexDoesNotExist(OperationFailed):
     code = "index_does_not_exist"
 
 
+class IndexDiscarded(OperationFailed):
+    """An automatic index turned out to be damaged while a response was being sent. Run the query again."""
+
+    code = "index_discarded"
+
+
+class IncompleteResult(OperationFailed):
+    """A result would lack documents, because they are in conflict or could not be indexed. The message names one."""
+
+    code = "incomplete_result"
+
+
 class IndexNotCreated(OperationFailed):
     """An index cannot be deployed: it is locked, or one of its settings does not exist."""
 

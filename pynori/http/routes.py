@@ -84,6 +84,7 @@ from pynori.http.handlers import (
     upserts,
     workers,
 )
+from pynori.http.handlers.completeness import unless_incomplete
 from pynori.http.sharding import administration as sharding
 from pynori.http.sharding.table import with_sharding
 from pynori.http.strong.table import with_strong_rule
@@ -301,11 +302,11 @@ _ROWS: tuple[Route, ...] = (
     Route("DELETE", "/databases/{db}/cmpxchg", compare_exchange.delete, WRITE),
     Route("GET", "/databases/{db}/cmpxchg", compare_exchange.get, READ),
     raw("PUT", "/databases/{db}/cmpxchg", compare_exchange.put, WRITE, "compare_exchange"),
-    Route("GET", "/databases/{db}/collections/docs", collections.documents, READ),
+    Route("GET", "/databases/{db}/collections/docs", unless_incomplete(collections.documents), READ),
     Route("GET", "/databases/{db}/collections/export", exploring.export, READ),
     Route("GET", "/databases/{db}/collections/moves", collections.move_support, READ),
     Route("GET", "/databases/{db}/collections/preview", collections.preview, READ),
-    Route("GET", "/databases/{db}/collections/stats", collections.statistics, READ),
+    Route("GET", "/databases/{db}/collections/stats", unless_incomplete(collections.statistics), READ),
     Route("GET", "/databases/{db}/collections/stats/detailed", collections.statistics_detailed, READ),
     Route("GET", "/databases/{db}/configuration/client", configuration.get_database, READ),
     Route("GET", "/databases/{db}/counters", counters.get, READ, operation="counters"),
@@ -403,8 +404,8 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/stats", statistics.summary, READ),
     Route("GET", "/databases/{db}/stats/detailed", statistics.detailed, READ),
     Route("GET", "/databases/{db}/stats/essential", statistics.essential, READ),
-    Route("GET", "/databases/{db}/streams/docs", exports.documents, READ, operation="stream"),
-    Route("GET", "/databases/{db}/streams/queries", queries.get_stream, READ, operation="stream"),
+    Route("GET", "/databases/{db}/streams/docs", unless_incomplete(exports.documents), READ, operation="stream"),
+    Route("GET", "/databases/{db}/streams/queries", unless_incomplete(queries.get_stream), READ, operation="stream"),
     whole("POST", "/databases/{db}/streams/queries", queries.post_stream, READ, "stream"),
     Route("GET", "/databases/{db}/streams/timeseries", series.stream, READ, operation="stream"),
     Route("POST", "/databases/{db}/studio/sample-data", databases.load_sample, DATABASE_ADMIN),

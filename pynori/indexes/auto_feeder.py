@@ -3,6 +3,8 @@
 `feeding.py` describes what a feeder is and what its methods do. The engine normally extracts and indexes the values by
 itself. If the index has a geospatial field (a *place*) or a vector field, Python builds the entries instead. It then
 does so for all fields, because the entry of a document is written as a whole.
+
+A location or a vector that cannot be indexed costs only its own field. The document stays in the index with the others.
 """
 
 from __future__ import annotations
@@ -14,11 +16,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from pynori_core.index import FieldPaths
 
-from pynori.errors import PynoriError
+from pynori.errors import OperationFailed, PynoriError
 from pynori.indexes.auto import ALL_DOCUMENTS, AutoField, AutoIndexDefinition
 from pynori.indexes.entries import EntryWriter, native_field
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.fields import FieldOptions, SpatialFieldOptions
+from pynori.indexes.progress import IndexProgress
 from pynori.limits import EMBEDDING_BATCH_DOCUMENTS_MAX, INDEX_BATCH_SIZE_BYTES_MAX, VECTOR_BATCH_DOCUMENTS_MAX
 from pynori.vectors.embedder import Embedder
 
@@ -34,6 +37,12 @@ PLACE = FieldOptions(spatial=SpatialFieldOptions())
 PLAIN = FieldOptions()
 
 _decode = msgspec.json.Decoder(list[tuple[int, Any]]).decode
+
+
+class Reshaped(OperationFailed):
+    """An index would differ from a new one, because the vectors that gave a field its dimensions are gone."""
+
+    code = "index_reshaped"
 
 
 class AutoMapFeeder:
@@ -63,13 +72,15 @@ class AutoMapFeeder:
         self._paths: FieldPaths | None = None
         self._has_text_fields = SEARCH in self._options.values()
         self._entries: EntryWriter | None = None
+        self._refused: dict[str, set[str]] = {}  # the invalid fields of the present commit, by document
 
     def start(self, writer: IndexWriter) -> None:
         if self.is_native:
             numbers = [(native_field(writer, name, options), path) for name, path, options in self._fields]
             self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
         else:
-            self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
+            self._entries = self._new_entry_writer(writer)
+            self._refused = {}
 
     def resume(self, writer: IndexWriter) -> None:
         """As `start` for a native feeder, after a commit has stored the fields. Only analyzers must be set again."""
@@ -123,19 +134,62 @@ class AutoMapFeeder:
         writer.put(id, [])
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        return FeedResult(0) if self._entries is None else self._entries.vectors.finish(FeedResult(0), "Map")
+        """Write the vectors. Raises Reshaped."""
+        result = FeedResult(0)
+        entries = self._entries
+        while entries is not None:
+            entries.vectors.finish(result, "Map")
+            if entries.vectors.has_reshaped and (result.failed or IndexProgress.read(writer).map_errors):
+                raise Reshaped("its vectors have other dimensions than before, so those that it has refused may fit")
+            entries = self._put_without_refused(writer, documents, entries.vectors.refused_fields, result)
+        result.partly_failed = result.failed
+        return result
+
+    def _put_without_refused(
+        self, writer: IndexWriter, documents: DocumentSnapshot, refused_fields: dict[str, str], result: FeedResult
+    ) -> EntryWriter | None:
+        """Index documents again without their refused vectors. Return the writer to finish, if there is one."""
+        if not refused_fields:
+            return None
+        entries = self._new_entry_writer(writer)
+        for id, name in refused_fields.items():
+            self._refused.setdefault(id, set()).add(name)
+            document = documents.get(id)
+            assert document is not None, "it was read from this snapshot"
+            self._put_fields(entries, document, result)
+        return entries
+
+    def _new_entry_writer(self, writer: IndexWriter) -> EntryWriter:
+        return EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
 
     def _put(self, writer: IndexWriter, stored_documents: Iterable[StoredDocument], result: FeedResult) -> FeedResult:
         """Index documents in Python. One that fails is removed from the index, and its error is added to `result`."""
-        entries = self._entries or EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
+        entries = self._entries or self._new_entry_writer(writer)
         for document in stored_documents:
             try:
-                entries.put(document.id, [self._entry(document)])
+                self._put_fields(entries, document, result)
                 result.outputs_max = 1
             except (PynoriError, ValueError) as error:
                 writer.delete(document.id)
                 result.refuse(document.id, "Map", str(error))
         return result
+
+    def _put_fields(self, entries: EntryWriter, document: StoredDocument, result: FeedResult) -> None:
+        """Index a document, without the locations and vectors that are invalid."""
+        entry = self._entry(document)
+        for name in self._refused.get(document.id, ()):
+            del entry[name]
+        try:
+            entries.put(document.id, [entry])
+        except (PynoriError, ValueError):
+            for name in sorted(entry.keys() & {*self._places, *self._vectors}):
+                try:
+                    entries.check(name, entry[name])
+                except (PynoriError, ValueError) as error:
+                    del entry[name]
+                    self._refused.setdefault(document.id, set()).add(name)
+                    result.refuse_field(document.id, str(error))
+            entries.put(document.id, [entry])
 
     @cached_property
     def _all_paths(self) -> FieldPaths:

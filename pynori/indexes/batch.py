@@ -22,6 +22,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori import limits
+from pynori.indexes.auto_feeder import AutoMapFeeder
+from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
 from pynori.indexes.backlog import Backlog
 from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.extension_feeder import ExtensionFeeder
@@ -330,7 +332,7 @@ class _Batch:
             left = min(self._settings.documents_max, limits.INDEX_REFED_DOCUMENTS_MAX) - done
             return 0 if done and self._is_spent(writer) else min(left, self._step_size(writer))
 
-        refeeding = Refeeding(self._feeder, writer, self._snapshot, references, room)
+        refeeding = Refeeding(self._feeder, writer, self._snapshot, references, room, self.progress.missing)
         refeeding.by_documents(self.progress, self._changed, self._last_etag)
         self.progress.reference_attempts += refeeding.result.documents
         if self.values is not None and not self.more and not refeeding.result.more:
@@ -342,9 +344,33 @@ class _Batch:
         self.more = self.more or result.more
         if is_map:
             self.progress.map_attempts += result.documents
-            self.progress.map_errors += result.failed
+            self._count_failed_maps(result)
         self.progress.outputs_max = max(self.progress.outputs_max, result.outputs_max)
         self._record_errors(result)
+
+    def _count_failed_maps(self, result: FeedResult) -> None:
+        progress = self.progress
+        progress.map_errors += result.failed
+        progress.accounted_errors += result.partly_failed
+        # An automatic index is discarded if it lacks a document, and the inputs of these others are not documents.
+        if isinstance(self._feeder, AutoMapFeeder | AutoReduceFeeder | ExtensionFeeder):
+            return
+        for id, _, _ in result.errors[: result.failed]:
+            document = self._snapshot.head(id) if id else None
+            if document is not None and len(progress.missing) < limits.INDEX_ERRORS_KEPT_MAX:
+                progress.missing[lower(id)] = document.etag
+                progress.accounted_errors += 1
+
+    def _forget_corrected(self) -> None:
+        """Take the documents out of `missing` that are gone, or of which a later version has been indexed."""
+        missing = self.progress.missing
+        for id, failed_etag in list(missing.items()):
+            document = self._snapshot.head(id)
+            if document is not None and lower(document.collection) in self._read_collections:
+                read_etag = self.progress.of(document.collection).document_etag
+                if not failed_etag < document.etag <= read_etag:
+                    continue
+            del missing[id]
 
     def _record_errors(self, result: FeedResult) -> None:
         self.errors += [
@@ -358,7 +384,8 @@ class _Batch:
         if reduced.documents:
             self.progress.reduce_errors += reduced.failed
         else:  # No group was reduced, so the failures are documents with invalid vectors.
-            self.progress.map_errors += reduced.failed
+            self._count_failed_maps(reduced)
+        self._forget_corrected()
         self._record_errors(reduced)
         self.progress.last_indexing = self._now
         self.progress.write(writer)

@@ -112,6 +112,10 @@ class EntryWriter:
         self._writer.put(document_id, inputs, stored if any(stored) else None)
         self.vectors.placed(document_id, inputs)
 
+    def check(self, name: str, value: Any) -> None:
+        """Raise the error that `put` would raise for a field with this value."""
+        self._field(name, value, {}, {})
+
     def put_fields(self, document_id: str, entries: Sequence[Sequence[Field]], *, keep_empty: bool = False) -> None:
         """Replace the entries of a document, given as lists of fields that may have options of their own.
 

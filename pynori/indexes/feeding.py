@@ -42,6 +42,7 @@ class FeedResult:
     # The ids of documents that the index must not hold, by its rule for archived documents.
     left_out: list[str] = field(default_factory=list)
     interpreted: int = 0  # how many of the documents went through Python
+    partly_failed: int = 0  # how many of the failures have cost a document only one of its fields
 
     @classmethod
     def of(cls, fed: Fed) -> FeedResult:
@@ -56,6 +57,7 @@ class FeedResult:
         self.documents += later.documents
         self.interpreted += later.interpreted
         self.failed += later.failed
+        self.partly_failed += later.partly_failed
         self.outputs_max = max(self.outputs_max, later.outputs_max)
         self.errors += later.errors[: limits.INDEX_ERRORS_KEPT_MAX - len(self.errors)]
         self.left_out += later.left_out
@@ -65,6 +67,11 @@ class FeedResult:
         self.failed += 1
         if len(self.errors) < limits.INDEX_ERRORS_KEPT_MAX:
             self.errors.append((document, action, message[: limits.INDEX_ERROR_SIZE_MAX]))
+
+    def refuse_field(self, document: str, message: str) -> None:
+        """Count a document that is indexed without one of its fields, and record the error."""
+        self.refuse(document, "Map", message)
+        self.partly_failed += 1
 
 
 class MapItem(msgspec.Struct, frozen=True):

@@ -23,7 +23,7 @@ from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori import limits
 from pynori.documents.statistics import directory_size_bytes
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
+from pynori.errors import DatabaseClosed, IndexDiscarded, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
 from pynori.indexes.extension_feeder import ExtensionFeeder
@@ -140,7 +140,7 @@ class Index:
         self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
         self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
         self.admission = asyncio.Lock()  # keeps queries in order while their database has too many awaited snapshots
-        self.retry_at_ms = 0.0
+        self.rebuild_at_ms = 0.0  # If this automatic index is discarded, queries scan at least until then.
         self.wake: Callable[[], None] = _nobody
         self.announce: Callable[[], None] = _nobody  # Acts on the batches that other threads have run.
         self.tell_broken: Callable[[], object] = _nobody  # Reports damage to the worker. Any thread may call it.
@@ -216,6 +216,21 @@ class Index:
     def failure(self) -> str | None:
         """The reason why the index cannot be queried, or None if it can."""
         return self.progress.failure if self.broken is None else self.broken
+
+    @property
+    def is_unfit(self) -> bool:
+        """Whether it has failed, or cannot catch up because its batches fail. Any thread may read this.
+
+        An index that embeds text may fail for its model, which would fail a scan too.
+        """
+        if self.failure is not None:
+            return True
+        return self.batch_failure is not None and not self.definition.may_embed and self.is_stale()
+
+    @property
+    def is_discarded(self) -> bool:
+        """Whether it is an automatic index of which only the definition is left."""
+        return self.is_auto and self.store is None and self.path is None and self.broken is not None
 
     @property
     def state(self) -> str:
@@ -343,7 +358,12 @@ class Index:
         return moment
 
     def _note_current(self, last_etag: int) -> None:
-        """Set `current_etag`, unless the index can become stale without a new etag."""
+        """Set `current_etag`, unless the index can become stale without a new etag.
+
+        The engine reads an index with that etag without asking Python, so an incomplete one does not get it.
+        """
+        if self.progress.is_incomplete:
+            return
         if self.feeder is not None and not self.feeder.reads_values and self.successor is None:
             with self._current_etag_lock:
                 self.current_etag = last_etag
@@ -351,14 +371,14 @@ class Index:
     def isolate(self, error: CorruptError) -> NoReturn:
         """Called when a reader meets damage in the files: from now on nobody reads or writes them. From any thread.
 
-        Raises OperationFailed, as every later query does.
+        Raises OperationFailed, as every later query does, or IndexDiscarded for an automatic index.
         """
         if self.broken is None:
             self.broken = str(error)
             self.is_damaged = True
             log.error("indexes", f"index {self.name} is damaged: {error}", db=self._database.name)
             self.tell_broken()
-        raise OperationFailed(self._why_faulty()) from error
+        raise (IndexDiscarded if self.is_auto else OperationFailed)(self._why_faulty()) from error
 
     def _why_faulty(self) -> str:
         return f"Index '{self.name}' is faulty and cannot be queried: {self.broken}"

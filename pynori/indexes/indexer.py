@@ -90,6 +90,10 @@ class Indexer:
         """Stop an index whose files have too many errors but no failure, as a crash or version 0.3.0 leaves them."""
         index = self._index
         progress = index.progress
+        if index.is_auto:
+            if progress.failure is None and progress.is_incomplete:
+                self.give_up(progress)
+            return
         if progress.failure is not None or not progress.fails_too_often(is_behind=False):
             return
         # A small sample of an index that is still being built has decided nothing.
@@ -112,7 +116,8 @@ class Indexer:
     @property
     def takes_targets(self) -> bool:
         """Whether it may run the batches that a target needs."""
-        return not self._is_stopped and self._index.may_run
+        index = self._index
+        return not self._is_stopped and index.may_run and not (index.is_auto and index.is_unfit)
 
     def aim_at(self, documents: DocumentSnapshot, is_exact: bool) -> Future[Moment | None]:
         """Take over a snapshot that was just opened, and return the future of its moment. Wake the worker then.
@@ -395,6 +400,8 @@ class Indexer:
     def _fails_too_often(self, outcome: BatchOutcome) -> bool:
         """Return whether the index must stop. Among several shards, all documents decide that: see `give_up`."""
         progress = outcome.progress
+        if self._index.is_auto:
+            return progress.is_incomplete
         has_errors = progress.map_errors or progress.reduce_errors
         return bool(has_errors) and progress.fails_too_often(outcome.more) and self._sees_all_documents()
 
@@ -407,7 +414,11 @@ class Indexer:
 
     def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
         last_error = errors[-1].error if errors else "unknown"
-        self._failure = f"{counts.describe_failures()}. The last error: {last_error}"
+        if self._index.is_auto:
+            subject = f"'{errors[-1].document}'" if errors and errors[-1].document else "a document or a group"
+            self._failure = f"{subject} could not be indexed: {last_error}"
+        else:
+            self._failure = f"{counts.describe_failures()}. The last error: {last_error}"
         log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
 
     def _store_failure(self, progress: IndexProgress) -> None:

@@ -6,6 +6,9 @@ indexes to match it, and runs after every change of the record, whoever made tha
 When a definition changes, a *replacement* is built beside the old index, which serves queries until the replacement has
 caught up. The two are then swapped in one step. Likewise, a new automatic index replaces those that it *covers*, that
 is, whose fields it includes. A *need* is the definition of the fields that one query requires (`auto.py`).
+
+An automatic index is only a faster way to the result of a scan. One that is damaged or lacks a document is *discarded*:
+this instance removes its files and keeps its definition. A later query builds it again.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from pynori import limits
 from pynori.errors import (
@@ -28,7 +31,10 @@ from pynori.errors import (
     IndexNotDeleted,
     InvalidArgument,
     InvalidQuery,
+    LimitExceeded,
+    Overloaded,
     PynoriError,
+    StorageFailed,
     TimeoutExpired,
 )
 from pynori.indexes.auto import AutoIndexDefinition, to_build
@@ -47,11 +53,16 @@ from pynori.indexes.worker import IndexThreads, IndexWorker
 from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.vectors.embedder import NO_EMBEDDER
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
+
+# The errors of storing a definition that a lack of disk space, of open files or of room in the record causes.
+NO_ROOM: Final = (StorageFailed, OSError, Overloaded, LimitExceeded)
+_REBUILD_PAUSES: Final = Backoff(1_000, limits.INDEX_REBUILD_PAUSE_MS_MAX)
 
 
 class Indexes:
@@ -78,7 +89,8 @@ class Indexes:
         self._closing = asyncio.Event()
         self._housekeeper = Tasks()
         self._doomed: set[Index] = set()  # Indexes that are being removed.
-        self._rebuilds: Counter[str] = Counter()  # of automatic indexes whose files were damaged, by lower-case name
+        self._rebuilds: Counter[str] = Counter()  # of discarded automatic indexes, by lower-case name
+        self._defines_from_ms = 0.0  # After the record has refused an automatic index, queries scan until then.
         self._opened = wire_time(clock.now())
         # The automatic indexes through which programs page, by name: whether each is known to be in lasting use. An
         # index that is built beside one does not replace it, because it would order ties differently.
@@ -139,6 +151,22 @@ class Indexes:
             return candidates[0] if candidates else None
         return min(candidates, key=lambda index: (index.is_superseded, _is_far_behind(index), index.created))
 
+    def unfit_covering(self, need: AutoIndexDefinition) -> Index | None:
+        """Return an automatic index that would cover a need if it were fit, or None. Any thread may call this."""
+        return next((index for index in self.automatic() if _is_defined_for(index, need) and index.is_unfit), None)
+
+    def stopped_covering(self, need: AutoIndexDefinition) -> Index | None:
+        """Return a disabled automatic index that covers a need, or None. Any thread may call this."""
+        disabled = (index for index in self.automatic() if index.state == "Disabled")
+        return next((index for index in disabled if _is_defined_for(index, need)), None)
+
+    def may_build(self, need: AutoIndexDefinition) -> bool:
+        """Return whether it is worth trying to get a fit index for a need that has none. Any thread may call this."""
+        now_ms = self._clock.monotonic_ms()
+        if (unfit := self.unfit_covering(need)) is not None:
+            return unfit.is_discarded and now_ms >= unfit.rebuild_at_ms
+        return now_ms >= self._defines_from_ms
+
     def note_page(self, index: Index) -> None:
         """Add an index to `paged`. Any thread may call this: the keys are strings, so the change is atomic."""
         self.paged.setdefault(index.name, False)
@@ -168,7 +196,8 @@ class Indexes:
     async def for_need(self, need: AutoIndexDefinition, widens: bool = True) -> Index:
         """The automatic index for a query. It is made when there is none, and may still be building.
 
-        Unless it `widens`, it is built beside the others of its kind, as long as those are few.
+        Unless it `widens`, it is built beside the others of its kind, as long as those are few. The result may be
+        unfit. Raises one of NO_ROOM if the definition cannot be stored.
         """
         if self._database.options.embedder is None and need.may_embed:
             raise InvalidQuery(NO_EMBEDDER)
@@ -177,6 +206,8 @@ class Indexes:
             if covering_index is not None:
                 return covering_index
             self._check_open()
+            if (unfit := self.unfit_covering(need)) is not None:
+                return await self._rebuild(unfit)
             merged = self._to_merge_with(need, widens)
             for replaced in merged:
                 self.paged.pop(replaced.name, None)
@@ -185,8 +216,12 @@ class Indexes:
             # Validate the definition by making a feeder. Use a thread, since the first grouping imports modules for a
             # tenth of a second.
             await asyncio.get_running_loop().run_in_executor(None, make_feeder, definition, self._database)
-            self._check_room([definition.name])
-            await self._record.put_automatic(definition)
+            try:
+                self._check_room([definition.name])
+                await self._record.put_automatic(definition)
+            except NO_ROOM:
+                self._defines_from_ms = self._clock.monotonic_ms() + limits.INDEX_RETRY_MS
+                raise
             await self.reconcile()
             self._check_open()
             created = self.get(definition.name)
@@ -196,7 +231,11 @@ class Indexes:
         raise IndexDoesNotExist(f"There is no index with '{definition.name}' name.")
 
     def _to_merge_with(self, need: AutoIndexDefinition, widens: bool) -> list[AutoIndexDefinition]:
-        existing = [index.definition for index in self.automatic() if widens or not index.is_superseded]
+        existing = [
+            index.definition
+            for index in self.automatic()
+            if index.failure is None and (widens or not index.is_superseded)
+        ]
         of_kind = [other for other in existing if isinstance(other, AutoIndexDefinition) and other.same_kind(need)]
         return of_kind if widens or len(of_kind) >= limits.INDEX_UNMERGED_MAX else []
 
@@ -560,7 +599,9 @@ class Indexes:
         self._start(index)
 
     def _start(self, index: Index) -> None:
-        if index.broken is not None:
+        if index.is_discarded:
+            log.warn("indexes", f"index {index.name} is discarded: {index.broken}", db=self._database.name)
+        elif index.broken is not None:
             log.error("indexes", f"index {index.name} is faulty: {index.broken}", db=self._database.name)
         index.settings = self._record.settings_of(index.definition)
         index.is_paused = index.is_paused or self.is_paused
@@ -699,9 +740,9 @@ class Indexes:
         self._hold_tombstones(index)
         self._committed()  # The batch may have written output documents, which other indexes read.
         key = to_lower(index.definition.name)
-        if index.is_auto and index.is_damaged and self._rebuilds[key] < limits.INDEX_REBUILDS_MAX:
-            self._rebuilds[key] += 1
-            self._tasks.start(f"rebuilding index {index.name}", self._rebuild(index, self._rebuilds[key]))
+        if index.is_auto and index.failure is not None:
+            if not (index.is_discarded or index.is_reopening):
+                self._tasks.start(f"discarding index {index.name}", self._discard(index))
             return
         # A failed replacement stays beside the working index, and shows its error, until it is corrected or deleted.
         is_working = index.failure is None and not index.is_paused
@@ -850,18 +891,39 @@ class Indexes:
             index.retire(fresh)
             return True
 
-    # ------------------------------------------------------------ after damage
+    # ------------------------------------------------------------ automatic indexes that have failed
 
-    async def _rebuild(self, index: Index, attempt: int) -> None:
-        """Rebuild an automatic index whose files are damaged. No user has defined it, so no user would reset it."""
+    async def _discard(self, index: Index) -> None:
+        """Put an index without files in the place of an automatic one that has failed."""
         async with self._turn:
             key = to_lower(index.definition.name)
-            if self._closed or self._indexes.get(key) is not index:
+            if self._closed or index not in (self._indexes.get(key), self._replacements.get(key)):
                 return
-            why = f"its files were damaged and it is rebuilt ({attempt} of at most {limits.INDEX_REBUILDS_MAX} times)"
-            log.error("indexes", f"index {index.name}: {why}", db=self._database.name)
-            fresh = await self._opener.make(index.definition)
-            await self._opener.note_error(fresh, "Rebuild", f"{why}: {index.broken}")
+            await self._drop_replacement(key)
+            if self._indexes[key] is not index:
+                return
+            remainder = Index(index.definition, self._database, self._clock, index.created, broken=index.failure)
+            remainder.errors = index.errors
+            remainder.is_paused = index.is_paused
+            remainder.rebuild_at_ms = index.rebuild_at_ms
+            self._exchange(key, remainder)
+
+    async def _rebuild(self, unfit: Index) -> Index:
+        """Build an automatic index again if it has failed for good, and return the index that then has its place."""
+        if unfit.failure is not None and not (unfit.is_discarded or unfit.is_reopening):
+            await self._discard(unfit)
+        await asyncio.shield(self._rebuild_in_turn(unfit.latest))
+        return unfit.latest
+
+    async def _rebuild_in_turn(self, unfit: Index) -> None:
+        async with self._turn:
+            key = to_lower(unfit.definition.name)
+            if self._closed or self._indexes.get(key) is not unfit or not unfit.is_discarded:
+                return
+            self._rebuilds[key] += 1
+            fresh = await self._opener.make(unfit.definition)
+            fresh.is_paused = unfit.is_paused
+            fresh.rebuild_at_ms = self._clock.monotonic_ms() + _REBUILD_PAUSES.nth_ms(self._rebuilds[key])
             self._exchange(key, fresh)
 
     # ------------------------------------------------------------ the end of an index
@@ -881,13 +943,12 @@ class Indexes:
         self._doomed.discard(index)
 
 
+def _is_defined_for(index: Index, need: AutoIndexDefinition) -> bool:
+    return isinstance(index.definition, AutoIndexDefinition) and index.definition.covers(need)
+
+
 def _serves(index: Index, need: AutoIndexDefinition) -> bool:
-    definition = index.definition
-    if not isinstance(definition, AutoIndexDefinition) or not definition.covers(need):
-        return False
-    if index.is_reopening:  # its queries wait
-        return True
-    return index.store is not None and index.state in ("Normal", "Idle") and index.broken is None
+    return _is_defined_for(index, need) and index.is_enabled and not index.is_unfit
 
 
 def _is_far_behind(index: Index) -> bool:

@@ -22,7 +22,7 @@ from pynori.indexes.folders import REFERENCES, IndexFolders, Owner, folder_name
 from pynori.indexes.index import Index
 from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import OutputPermit
-from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
+from pynori.indexes.progress import IndexProgress
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
@@ -219,13 +219,6 @@ class IndexOpener:
             log.error("indexes", f"the index in {path} cannot be opened: {error}", db=self._database.name)
             return None
 
-    async def note_error(self, index: Index, action: str, message: str) -> None:
-        """Record an error in an index that was just created."""
-        if index.store is not None:
-            shortened = message[: limits.INDEX_ERROR_SIZE_MAX]
-            index.errors = [IndexingError(wire_time(self._clock.now()), "", action, shortened)]
-            await _in_thread(functools.partial(_write_errors, index.store, index.errors))
-
     async def while_checkpointed(self, index: Index, call: Callable[[], object]) -> None:
         """Checkpoint a stopped index, and then run `call` in a thread. Raises: EngineError."""
         for store in (index.store, index.references):
@@ -254,11 +247,6 @@ class IndexOpener:
         if index.is_damaged and index.path is not None and filesystem.exists(index.path):
             await _in_thread(functools.partial(self._folders.put_aside, index.path, index.broken))
         await _in_thread(functools.partial(self._folders.remove, index.path))
-
-
-def _write_errors(store: IndexStore, errors: list[IndexingError]) -> None:
-    with store.write() as writer:
-        write_errors(writer, errors)
 
 
 def _is_folder_of(path: Path, definition: Definition) -> bool:

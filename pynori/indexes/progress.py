@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot, IndexWriter
 
 PROGRESS_KEY = "progress"
+PROGRESS_VERSION = 2
 ERRORS_KEY = "errors"
 
 
@@ -57,6 +58,11 @@ class IndexProgress(msgspec.Struct):
     outputs_max: int = 0  # the most entries that one document gave
     last_indexing: str | None = None
     failure: str | None = None  # Why the index has stopped permanently.
+    version: int = 1  # of this record; 1 has neither of the next two fields
+    # The documents that a static index lacks at present because their maps have failed: the etag of each, by its id.
+    missing: dict[str, int] = {}
+    # How many of all errors are accounted for: they have cost only a field, or their documents were put into `missing`.
+    accounted_errors: int = 0
 
     @classmethod
     def read(cls, snapshot: IndexSnapshot | IndexWriter) -> IndexProgress:
@@ -64,11 +70,24 @@ class IndexProgress(msgspec.Struct):
         return cls() if stored is None else _decode_progress(stored)
 
     def write(self, writer: IndexWriter) -> None:
+        self.version = PROGRESS_VERSION
         writer.set_meta(PROGRESS_KEY, msgspec.json.encode(self))
 
     def copied(self) -> IndexProgress:
         collections = {name: msgspec.structs.replace(progress) for name, progress in self.collections.items()}
-        return msgspec.structs.replace(self, collections=collections, references=dict(self.references))
+        return msgspec.structs.replace(
+            self, collections=collections, references=dict(self.references), missing=dict(self.missing)
+        )
+
+    @property
+    def has_unaccounted_errors(self) -> bool:
+        """Whether documents or groups have failed of which nothing tells whether they have succeeded since."""
+        return self.map_errors + self.reduce_errors > self.accounted_errors
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the index may lack a document or a group."""
+        return bool(self.missing) or self.has_unaccounted_errors
 
     def of(self, collection: str) -> CollectionProgress:
         """Return the progress of a collection, creating it if necessary. The name is case-insensitive."""

@@ -28,17 +28,24 @@ class Refeeding:
     """The reindexing that one batch does.
 
     `room` takes the number of documents reindexed so far, and returns how many may follow, or 0 if the batch is full.
+    Reindexed documents leave `missing`, which is that of the progress. The batch puts back those that fail again.
     """
 
     def __init__(
-        self, feeder: Feeder, writer: IndexWriter, documents: DocumentSnapshot, references: References,
+        self,
+        feeder: Feeder,
+        writer: IndexWriter,
+        documents: DocumentSnapshot,
+        references: References,
         room: Callable[[int], int],
-    ) -> None:  # fmt: skip
+        missing: dict[str, int],
+    ) -> None:
         self._feeder = feeder
         self._writer = writer
         self._documents = documents
         self._references = references
         self._room = room
+        self._missing = missing
         self.result = FeedResult(0)
 
     def by_documents(self, progress: IndexProgress, changed: dict[str, int], last_etag: int) -> None:
@@ -50,6 +57,8 @@ class Refeeding:
         reached = progress.references
         due = self._references.due
         names = set(changed) if None in loaded else {collection for collection in loaded if collection is not None}
+        if any(reached.get(name, 0) < changed.get(name, 0) for name in names):
+            self._retry_missing()
         for name in sorted(names):
             since = reached.get(name, 0)
             if name not in due and since < changed.get(name, 0):
@@ -68,6 +77,7 @@ class Refeeding:
         """
         references = self._references
         if None not in references.due:  # the key None stands for compare-exchange values
+            self._retry_missing()
             after, begun_at = references.values_compared or (None, changes)
             ids, after = references.with_other_values(value_of, after, limits.INDEX_REFED_DOCUMENTS_MAX)
             references.values_compared = None if after is None else (after, begun_at)
@@ -76,6 +86,20 @@ class Refeeding:
         seen = self._put_due(None, seen)
         self.result.more = seen != changes
         return seen
+
+    def _retry_missing(self) -> None:
+        """Reindex the documents whose maps have failed, since an interpreted map does not tell what it had loaded.
+
+        One that fails again is not counted, or else repeated attempts would stop the index.
+        """
+        if not self._missing:
+            return
+        retried = FeedResult(0)
+        for collection in collections_to_read(self._feeder, self._documents):
+            retried.extend(self._feeder.feed_ids(self._writer, self._documents, collection, list(self._missing)))
+        for id in self._missing.keys() - {lower(id) for id, _, _ in retried.errors}:
+            del self._missing[id]
+            self.result.documents += 1
 
     def _referring(self, name: str, since: int, last_etag: int) -> tuple[deque[str], int]:
         """Return the ids of the documents that a collection's next changes affect, and the last change's etag."""
@@ -99,6 +123,8 @@ class Refeeding:
             if count <= 0:
                 return since
             step = [ids.popleft() for _ in range(count)]
+            for id in step:
+                self._missing.pop(lower(id), None)
             for collection in collections_to_read(self._feeder, self._documents):
                 self.result.extend(self._feeder.feed_ids(self._writer, self._documents, collection, step))
         del self._references.due[name]

@@ -49,6 +49,10 @@ class VectorWriter:
         self._lists = {name: ListWriter(writer, field) for name, field in vector_fields(writer).items()}
         self._added: dict[int, dict[object, _Value]] = {}  # of the document under way, by field and term
         self._waiting: dict[str, list[list[_Value]]] = {}  # by document, for each of its entries
+        # What `finish` has found. For each document that it has removed, the field with the invalid vector.
+        self.refused_fields: dict[str, str] = {}
+        # Whether a field has lost its dimensions or all its vectors, so that a new index may accept what was refused.
+        self.has_reshaped = False
 
     def add(self, name: str, value: Any, options: VectorFieldOptions | None, taken: dict[int, FieldInput]) -> None:
         """Remember a field's value, and put its hash into `taken`, the entry's values by field number.
@@ -84,7 +88,7 @@ class VectorWriter:
         """
         changed = {id: list(self._changed(id, entries)) for id, entries in self._waiting.items()}
         new = [value for values in changed.values() for _, value in values]
-        had_fields = bool(self._lists)
+        shapes = {name: list_writer.field.dimensions for name, list_writer in self._lists.items()}
         self._drop_replaced_fields(new)
         embedded = self._embed(new)
         for id, values in changed.items():
@@ -95,14 +99,21 @@ class VectorWriter:
                     self._lists[value.name].put(entry, value.term, packed)
             except ValueError as error:
                 self._writer.put(id, [])
+                self.refused_fields[id] = value.name
                 result.refuse(id, action, str(error))
         for list_writer in self._lists.values():
             list_writer.finish()
-        if self._lists or had_fields:
+        self.has_reshaped = any(self._dimensions_in_use(name) != dimensions for name, dimensions in shapes.items())
+        if self._lists or shapes:
             fields = {name: list_writer.field for name, list_writer in self._lists.items()}
             self._writer.set_meta(FIELDS_KEY, msgspec.json.encode(fields))
         self._waiting, self._lists = {}, {}  # the feeder keeps this object until its next commit
         return result
+
+    def _dimensions_in_use(self, name: str) -> int | None:
+        """Return the dimensions of a field's vectors, or None if it has none."""
+        field = self._lists[name].field if name in self._lists else None
+        return field.dimensions if field is not None and count_with_field(self._writer, field.number) else None
 
     def _values_in(self, entry: Mapping[int, FieldInput]) -> Iterator[_Value]:
         for number, added in self._added.items():

@@ -29,6 +29,7 @@ from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import Corrupt, DatabaseClosed, OperationCanceled
+from pynori.indexes.auto_feeder import Reshaped
 from pynori.indexes.index import Index
 from pynori.indexes.indexer import BATCH_ERRORS, Indexer
 from pynori.indexes.progress import IndexingError, IndexProgress
@@ -382,6 +383,12 @@ class IndexWorker:
             index.is_damaged = True
             self._mark_broken(str(error))
             return False
+        if isinstance(error, Reshaped):
+            self._mark_broken(str(error))
+            return False
+        if index.is_auto:  # The queries that wait for it scan instead.
+            self._indexer.try_to_end_waits()
+            index.move()
         if isinstance(error, UnknownOutcome | Poisoned):
             self._reopen(index)
             return False

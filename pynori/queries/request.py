@@ -59,6 +59,7 @@ class QueryRequest:
     scans_first: bool = False  # Only a shape that recurs gets an automatic index.
     widens_index: bool = True  # False: a new automatic index is built beside the others
     has_stable_pages: bool = False  # A page that cuts a tie does not scan.
+    requires_all: bool = False  # Raise an error if documents are in conflict, or a static index could not index them.
     native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
     moment_id: str = ""  # On shards: the held moment that each of them reads.
@@ -123,6 +124,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         scans_first=body.get("ScanFirst") in (True, SCAN_UNLESS_TIED),
         widens_index=not body.get("ScanFirst"),
         has_stable_pages=body.get("ScanFirst") in (SCAN_UNLESS_TIED, SCAN_NEVER),
+        requires_all=bool(body.get("RequireAllDocuments")),
     )
 
 

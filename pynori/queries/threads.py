@@ -21,7 +21,7 @@ from typing import Protocol, TypeVar
 from pynori_core.base import EngineError
 from pynori_core.plans import CacheEntry, Workers
 
-from pynori.errors import OperationCanceled, from_engine
+from pynori.errors import IndexDiscarded, OperationCanceled, from_engine
 from pynori.js.scripts import ScriptWouldBlock
 from pynori.limits import (
     QUERY_LOOP_MS_MAX,
@@ -63,10 +63,18 @@ class TimedQuery(Protocol):
     def needs_thread(self) -> bool: ...
 
 
+def again_after_discard(call: Callable[[], Result]) -> Result:
+    """Make a call that opens and runs a query. If that finds its automatic index damaged, repeat it, and so scan."""
+    try:
+        return call()
+    except IndexDiscarded:
+        return call()
+
+
 def timed(query: TimedQuery, call: Callable[[], Result]) -> Result:
     """Run the call for a query in this thread, and count its time."""
     began_ms = query.shape.start_timing()
-    result = call()
+    result = again_after_discard(call)
     query.shape.end_timing(began_ms, query.time_divisor)
     return result
 
@@ -160,7 +168,7 @@ class QueryThreads:
         self.shares.note(query.job.owner)
         began_ms = shape.start_timing()
         try:
-            result = query.job.step(call, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
+            result = query.job.step(partial(again_after_discard, call), QUERY_LOOP_MS_MAX, TooLongForTheLoop)
         except EngineError as error:
             raise from_engine(error) from error
         except WouldBlock:

@@ -15,9 +15,8 @@ import pytest
 from click.testing import CliRunner
 from pynori_core.base import CorruptError
 
-from pynori import limits
 from pynori.cli import check
-from pynori.errors import OperationFailed
+from pynori.errors import IndexDiscarded, OperationFailed
 from pynori.indexes import folders
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from pynori.server.databases.compaction import compact
@@ -212,10 +211,7 @@ def test_compaction_while_indexing(run: Run) -> None:
 
 @pytest.mark.parametrize("when", ["closed", "open"])
 def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when: str) -> None:
-    """A damaged automatic index is rebuilt by itself, notes that among its errors, and keeps the damaged files.
-
-    After INDEX_REBUILDS_MAX rebuilds it stays in the state Error.
-    """
+    """A damaged automatic index is discarded, its files are kept aside, and it is built again when it is needed."""
     need = AutoIndexDefinition.of("Users", [AutoField("Name")])
 
     def folder() -> Path:
@@ -233,23 +229,15 @@ def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when:
                 opened.write(b"\x55" * min(file.stat().st_size, 65_536))
 
     async def again(shop: Shop) -> None:
-        for attempt in range(1 if when == "closed" else limits.INDEX_REBUILDS_MAX):
+        for _ in range(1 if when == "closed" else 5):
             if when == "open":
-                (index,) = shop.indexes.automatic()
-                with pytest.raises(OperationFailed):
-                    index.isolate(CorruptError("a page is not what it should be"))
-            attempt_text = f"({attempt + 1} of"
-            while not any(attempt_text in error.error for error in shop.indexes.automatic()[0].errors):
-                await asyncio.sleep(0.005)
-            (index,) = shop.indexes.automatic()
+                with pytest.raises(IndexDiscarded):
+                    shop.indexes.automatic()[0].isolate(CorruptError("a page is not what it should be"))
+            async with asyncio.timeout(60):
+                while not shop.indexes.automatic()[0].is_discarded:
+                    await asyncio.sleep(0.005)
+            assert shop.indexes.covering(need) is None and shop.indexes.problems() == []
             assert await shop.ids(await shop.indexes.for_need(need), "Name", "name 7") == ["users/7"]
-            (error,) = index.errors
-            assert error.action == "Rebuild" and "damaged" in error.error
-        if when == "open":
-            with pytest.raises(OperationFailed):
-                shop.indexes.automatic()[0].isolate(CorruptError("and again"))
-            await asyncio.sleep(0.05)
-            assert shop.indexes.automatic()[0].state == "Error"
 
     run(fill)
     if when == "closed":

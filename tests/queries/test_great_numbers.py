@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from typing import Any
 
@@ -41,7 +40,7 @@ def test_queries_go_on(desk) -> None:
 
 
 def test_indexes_go_on(desk) -> None:
-    """A group that cannot be answered is listed as failed, and the others are there."""
+    """A number beyond a double stops no index. Only a grouping by it is refused, since it would lack that group."""
 
     async def test(desk: Any) -> None:
         await plant(desk)
@@ -52,13 +51,7 @@ def test_indexes_go_on(desk) -> None:
         question = "from Parts group by name select name, sum(weight) as sum"
         by_name = await desk.results(question, WaitForNonStaleResults=True)
         assert len(by_name) == PARTS and {"name": "7", "sum": 2} in by_name
-        for number in range(20):  # so many groups that two may fail
-            await desk.put(f"more/{number}", "Parts", weight=100 + number)
-        question = "from Parts group by weight select weight, count() as parts"
-        groups = await desk.results(question, WaitForNonStaleResults=True)
-        assert len(groups) == 23 and {"weight": 0, "parts": 7} in groups
-        errors = (await desk.api.json("GET", "/databases/db/indexes/errors"))["Results"]
-        failed = [each["Error"] for index in errors for each in index["Errors"] if "ReducedByweight" in index["Name"]]
-        assert len(failed) >= 2 and any("7E999" in each for each in failed), json.dumps(errors)
+        refusal = await desk.ask("from Parts group by weight select weight, count() as parts", 500)
+        assert "cannot take a group into account" in refusal["Message"] and "E999" in refusal["Message"]
 
     desk(test)

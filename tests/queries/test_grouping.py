@@ -92,7 +92,10 @@ def test_an_index_that_is_full_of_sums_is_not_shared(desk: Any) -> None:
 
 @pytest.mark.parametrize("text", ["from Notes group by texts[] select key(), count()", "from index Texts"])
 def test_a_large_document_stops_no_grouping(desk: Any, text: str) -> None:
-    """A long text is a key like any other. A document with too many items is listed, and the others are grouped."""
+    """A long text is a key like any other. A static index lists a document with too many items, and groups the others.
+
+    A query without a named index is refused while it cannot count that document.
+    """
 
     async def test(desk: Desk) -> None:
         long = "x" * 70_000
@@ -104,9 +107,13 @@ def test_a_large_document_stops_no_grouping(desk: Any, text: str) -> None:
                 'from n in docs.Notes from t in n.texts where LoadDocument("a", "A") == null select new { t, c = 1 }',
                 Reduce="from r in results group r by r.t into g select new { t = g.Key, c = g.Sum(x => x.c) }",
             )
+            assert await rows_of(desk, text) == [[long, 2], [long + "y", 1]]
+            (listed,) = (await desk.api.json("GET", "/databases/db/indexes/errors"))["Results"]
+            assert [each["Document"] for each in listed["Errors"]] == ["notes/3"]
+        else:
+            assert "'notes/3'" in (await desk.ask(text, 500))["Message"]
+        await desk.api.json("DELETE", "/databases/db/docs?id=notes/3", status=204)
         assert await rows_of(desk, text) == [[long, 2], [long + "y", 1]]
-        (listed,) = (await desk.api.json("GET", "/databases/db/indexes/errors"))["Results"]
-        assert [each["Document"] for each in listed["Errors"]] == ["notes/3"]
 
     desk(test)
 

@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pytest
 import uvloop
 
 from pynori.indexes.index import Index
@@ -83,14 +82,29 @@ def test_a_query_that_accepts_stale_results_waits_only_for_the_files(tmp_path: P
     uvloop.run(test())
 
 
-@pytest.mark.parametrize("source", ["index ByName", "Users"])
-def test_a_query_waits_while_the_files_of_its_index_are_reopened(tmp_path: Path, source: str) -> None:
+def test_a_query_scans_while_the_files_of_its_automatic_index_are_reopened(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with opened_api(data_dir=tmp_path) as api:
+            desk = Desk(api)
+            await desk.put("users/1", "Users", name="Ada")
+            text = "from Users where name = 'Ada'"
+            index = api.server.databases.find("db").indexes.find((await desk.ask(text))["IndexName"])
+            async with reopening(desk, index):
+                for options in ({}, {"WaitForNonStaleResults": True}, {"DisableAutoIndexCreation": True}):
+                    response = await desk.ask(f"{text} order by name", **options)
+                    assert (response["IndexName"], response["TotalResults"]) == ("collection/Users", 1)
+                assert (await api.json("POST", "/databases/db/queries/snapshots", {"Queries": [{"Query": text}]}))["Id"]
+
+    uvloop.run(test())
+
+
+def test_a_query_waits_while_the_files_of_its_index_are_reopened(tmp_path: Path) -> None:
     async def test() -> None:
         async with opened_api(data_dir=tmp_path) as api:
             desk = Desk(api)
             await desk.put("users/1", "Users", name="Ada")
             await built_index(desk)
-            text = f"from {source} where name = 'Ada'"
+            text = "from index ByName where name = 'Ada'"
             index = api.server.databases.find("db").indexes.find((await desk.ask(text))["IndexName"])
             hold = partial(api.json, "POST", "/databases/db/queries/snapshots", {"Queries": [{"Query": text}]})
             await hold()  # this snapshot must not keep the files open

@@ -89,6 +89,29 @@ cdef int read_ids(Snapshot* snapshot, const uint8_t* after, size_t after_size, u
     return OK if code == E_NOT_FOUND else code
 
 
+cdef int read_collections(DocumentStore store, Snapshot* snapshot, dict first_ids) except? -1:
+    """Set the first conflicted id of each collection that one of the competing versions is in."""
+    cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
+    cdef uint8_t first_key = 0
+    cdef Cursor cursor
+    cdef Item item
+    cdef StreamItem version
+    cdef int count = 0
+    cdef int index
+    cdef int code = conflict_seek(&cursor, &snapshot.tables, &first_key, 0)
+    while code == OK:
+        code = conflict_at(&cursor, &snapshot.tables, etags, &count)
+        for index in range(count):
+            if code == OK:
+                code = row_of(snapshot, etags[index], &item)
+            if code == OK:
+                version = stream_item(store, snapshot, &item, FORM_FULL)
+                first_ids.setdefault(version.collection, version.id)
+        if code == OK:
+            code = conflict_step(&cursor)
+    return OK if code == E_NOT_FOUND else code
+
+
 # With `of_one`, return the versions of the id `text`. Otherwise return up to `count` conflicted ids after `text`.
 cdef list read_conflicts(DocumentStore store, str text, bint of_one, uint64_t count):
     cdef uint8_t key[ID_KEY_SIZE_MAX]

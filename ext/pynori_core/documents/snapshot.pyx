@@ -209,6 +209,24 @@ cdef class DocumentSnapshot:
             self.leave()
         return state.documents, state.tombstones, state.last_etag
 
+    def conflicted_collections(self) -> dict:
+        """Return the name of each collection that has documents in conflict, with the id of one of them."""
+        cdef Snapshot view
+        cdef DatabaseState state
+        cdef dict first_ids = {}
+        cdef int code
+        self.enter()
+        try:
+            snapshot_view(&self.snapshot, &view)
+            code = state_read(&view.tables, &state)
+            if code == OK and state.conflicts:
+                code = read_collections(self.store, &view, first_ids)
+            if code != OK:
+                raise snapshot_exception(&view, code)
+        finally:
+            self.leave()
+        return first_ids
+
     def collections(self) -> list:
         """(name as first spelt, documents, tombstones, etag of the last change) of each collection, oldest first."""
         cdef Snapshot view

@@ -329,6 +329,7 @@ class Binding:
     etag_seed: int
     outside_etag: Callable[[], int] | None
     is_volatile: bool
+    requires_all: bool
     counts_results: bool
     response_fields: bytes
     valid_until_ms: float

@@ -79,6 +79,7 @@ cdef class Binding:
     cdef public uint64_t etag_seed
     cdef public object outside_etag    # returns a hash of what else the response depends on; None for most shapes
     cdef public bint is_volatile
+    cdef public bint requires_all      # While the database has conflicts, Python checks whether they concern the query.
     cdef public bint counts_results    # each match of the page is one result
     cdef public bytes response_fields  # JSON members that each response has, up to the value of the last, `IsStale`
     # A new binding is made when one of these no longer holds.
@@ -361,7 +362,7 @@ cdef CacheEntry entry_for(QueryRequests requests, Call call, decoded, flags):
     """Return the entry of a call's shape, which is planned if it is new."""
     options = (decoded.wait_for_non_stale_results, decoded.wait_for_non_stale_results_timeout, decoded.disable_caching,
                decoded.skip_duplicate_checking, decoded.projection_behavior, decoded.exact_numbers,
-               decoded.disable_auto_index_creation, decoded.scan_first, flags)
+               decoded.disable_auto_index_creation, decoded.scan_first, decoded.require_all_documents, flags)
     # A text without literals is its own shape, and need not be scanned.
     cdef CacheEntry entry = requests.cache.get((call.text, options))
     if entry is None:
@@ -386,14 +387,14 @@ cdef bint binding_is_current(QueryRequests requests, Binding binding) except -1:
 # ---- the moment that a call reads
 
 cdef bint call_open_moment(Call call, DocumentStore store) except -1:
-    """Open the call's snapshots, and work out its etag. Return False if it has to wait for its index."""
+    """Open the call's snapshots, and work out its etag. Return False if Python has to wait or to check."""
     cdef Binding binding = call.binding
     cdef uint64_t seed = binding.etag_seed
     cdef uint64_t last_etag, txn_id = 0
     if binding.outside_etag is not None:
         seed ^= <uint64_t>binding.outside_etag()
     call.documents = DocumentSnapshot(store)
-    last_etag = last_etag_of(call.documents)
+    last_etag = state_of(call.documents).last_etag
     if binding.store is not None:
         if not call_open_current_index(call, last_etag):
             call_close_moment(call)
@@ -405,20 +406,22 @@ cdef bint call_open_moment(Call call, DocumentStore store) except -1:
             call.is_stale = moment.is_stale
             last_etag = moment.last_etag
         txn_id = call.index.txn.memory.id
+    if binding.requires_all and state_of(call.documents).conflicts:
+        return False
     call.last_etag = last_etag
     call.etag = etag_of(seed, last_etag, call.is_stale, txn_id, call.text, call.start, call.page_size,
                         call.parameters_json)
     return True
 
 
-cdef uint64_t last_etag_of(DocumentSnapshot documents) except? 0:
-    """Return the last etag of a snapshot that no other thread has yet."""
+cdef DatabaseState state_of(DocumentSnapshot documents) except *:
+    """Return the counts of a snapshot that no other thread has yet."""
     cdef Snapshot view
     cdef DatabaseState state
     snapshot_view(&documents.snapshot, &view)
     if state_read(&view.tables, &state) != OK:
         raise NotNative("the documents cannot be read")
-    return state.last_etag
+    return state
 
 
 cdef bint call_open_current_index(Call call, uint64_t last_etag) except -1:

@@ -43,6 +43,7 @@ def collection_statistics(parts: Sequence[Any]) -> Any:
 def register(server: Server) -> None:
     operations.register(server)
     server.sharding.calls.register(listings.CALL, listings.serve)
+    server.sharding.calls.register(listings.CONFLICTS_CALL, listings.check_conflicts)
     server.sharding.calls.register(loads.REVISIONS_CALL, loads.serve_revisions)
     server.sharding.calls.register(revisions.REVERT_CALL, revisions.serve_revert)
     server.sharding.calls.register(revisions.PLAN_CALL, revisions.serve_plan)

@@ -20,12 +20,13 @@ from pynori_core.documents import DocumentSnapshot, SnapshotScan, key_of
 
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
+from pynori.documents.conflict_check import require_whole_scan
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import json_of, moment_ticks
 from pynori.documents.shortening import shortened
-from pynori.documents.wire import LIMIT_KEY, SCAN_KEY, SCAN_PAGE_KEYS
+from pynori.documents.wire import LIMIT_KEY, REQUIRE_ALL_KEY, SCAN_KEY, SCAN_PAGE_KEYS
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.http.core.response import JSON_LINES, Answer, Response, StreamResponse, encode_json, etag_field
 from pynori.http.core.stream import PAGE_SIZE_MAX, counts_for_limit, read_ahead
@@ -36,6 +37,7 @@ from pynori.runtime.net.calls import Items, Streamed, close_items
 from pynori.server.databases.open_database import OpenDatabase
 
 CALL: Final = "listing"
+CONFLICTS_CALL: Final = "check conflicts"
 STEP_ROWS: Final = 1_024
 
 Row = tuple[Any, bytes]  # a key, by which a shard's rows ascend, and JSON
@@ -134,6 +136,10 @@ async def serve(opened: OpenDatabase, source: str, count: int, *arguments: Any) 
     return (*state, first_rows) if is_last else Streamed((*state, first_rows), rest())
 
 
+def check_conflicts(opened: OpenDatabase, collection: str, prefix: str) -> None:
+    require_whole_scan(opened.database, collection, prefix)
+
+
 # ---------------------------------------------------------------- on the orchestrator
 
 
@@ -197,7 +203,10 @@ async def _listing(
     start_key, size_key = page_keys
     start = request.number(start_key, 0)
     end = min(start + request.number(size_key, size_max, 0, size_max), PAGE_SIZE_MAX)
-    results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, source, end, *arguments)
+    shards = orchestrator.map.all_shards()
+    if collection := request.text(REQUIRE_ALL_KEY):
+        await orchestrator.shards.call_each(shards, CONFLICTS_CALL, collection, request.text("startswith"))
+    results = await orchestrator.shards.call_each(shards, CALL, source, end, *arguments)
     parts = [_ShardRows(result) for result in results]
     etag = f"{xxh3_64_of(encode_json([part.vector for part in parts])):016x}"
     is_cached = source in ("prefix", "recent")

@@ -22,6 +22,7 @@ from pynori.cluster.model.sharding import Shard
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.queries import pipelines_of
+from pynori.indexes.indexes import NO_ROOM
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import decode, encode
 from pynori.queries.pipeline.planned import PlannedQuery, plan_query
@@ -103,7 +104,8 @@ class QueryParts:
         request = decode_request(request_json)
         query_plan, _ = await plan_without_index(self._server, opened.name, request)
         if query_plan.requirements is not None:
-            await opened.pipelines.index_host.index_for(query_plan.requirements, request)
+            with suppress(*NO_ROOM):  # Each shard then scans.
+                await opened.pipelines.index_host.index_for(query_plan.requirements, request)
 
     def open(
         self,

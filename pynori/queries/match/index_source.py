@@ -8,6 +8,8 @@ A query that cannot get its moment at once opens the documents, and waits withou
 reached them (`indexes/indexer.py`). It keeps that moment until it runs.
 
 A query that *scans first*, and that no index serves, gets a temporary one (`scans.py`) until its shape recurs.
+Any query for an automatic index *scans instead* if that index is unfit or cannot be made. It gets an error only if the
+scan fails too, or needs too much memory.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
+from pynori.indexes.indexes import NO_ROOM
 from pynori.indexes.targets import give_up
 from pynori.limits import AWAITED_SNAPSHOTS_MAX, INDEX_WAIT_MS_MAX, QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.open_index import OpenIndex
@@ -45,6 +48,10 @@ FULL_RETRY_S: Final = 0.02  # how often the first query in an index's queue look
 
 # Takes the name of an index, and shows a query among the running ones while it waits for that.
 Listing = Callable[[str], AbstractAsyncContextManager[object]]
+
+
+class _Unfit(Exception):
+    """The automatic index of a query has failed, is stopped, or cannot be made."""
 
 
 class IndexHost(NamedTuple):
@@ -96,6 +103,7 @@ class IndexSource:
         "__weakref__",
         "_has_waited",
         "_host",
+        "_may_scan_instead",
         "_options",
         "_plan",
         "_values",
@@ -103,6 +111,7 @@ class IndexSource:
         "awaited",
         "index",
         "scans",
+        "scans_instead",
     )
 
     def __init__(self, host: IndexHost, plan: Plan, options: QueryRequest, values: Values) -> None:
@@ -115,6 +124,9 @@ class IndexSource:
         self.index: Index | None = None  # after `open`, the one that was opened
         self.awaited: Moment | None = None  # of that index, from the end of a wait until `open` takes it
         self.scans = False  # that index is a temporary one
+        self.scans_instead = False  # of reading a stored index, which the query would have preferred
+        # A scan that embeds text would send all of it to the model, at the user's cost.
+        self._may_scan_instead = plan.requirements is not None and not plan.requirements.may_embed
 
     @property
     def found(self) -> Index:
@@ -124,12 +136,37 @@ class IndexSource:
     @property
     def map_counts(self) -> tuple[int, int]:
         """How many documents the index has tried to index, and how many of them have failed."""
+        if self.found.is_auto:  # It lacks no document, or else it would not serve.
+            return 0, 0
         progress = self.found.latest.progress
         return progress.map_attempts, progress.map_errors
 
     @property
     def would_scan(self) -> bool:
         """Whether the query is to scan if it is asked now."""
+        return self._prefers_scan() or self._lacks_fit_index()
+
+    def _lacks_fit_index(self) -> bool:
+        """Return whether no automatic index can serve the query now, and none is about to."""
+        needed = self._plan.requirements
+        if needed is None or not self._may_scan_instead:
+            return False
+        indexes = self._host.indexes
+        index = indexes.covering(needed) or indexes.stopped_covering(needed)
+        return not indexes.may_build(needed) if index is None else self._would_wait_in_vain(index)
+
+    def _would_wait_in_vain(self, index: Index) -> bool:
+        """Return whether one of Pynori's clients would wait for a stopped index. RavenDB's get a stale result."""
+        return (
+            self._options.requires_all and self._options.wait_ms is not None and not index.may_run and index.is_stale()
+        )
+
+    def _require_fit(self, index: Index) -> None:
+        """Raise _Unfit if the query should scan instead of reading or awaiting its automatic index."""
+        if self._may_scan_instead and (index.is_unfit or self._would_wait_in_vain(index)):
+            raise _Unfit
+
+    def _prefers_scan(self) -> bool:
         host = self._host
         plan = self._plan
         if not (self._options.scans_first and can_scan(plan)) or self._options.debug == "entries":
@@ -143,14 +180,23 @@ class IndexSource:
 
     def choose_scan(self) -> bool:
         """Decide whether the query scans, and return that. A request counts once, and an explanation not at all."""
-        plan = self._plan
-        if self.index is None and self.would_scan:
-            assert plan.requirements is not None
-            self.index = self._host.indexes.make_temporary(plan.requirements, f"collection/{plan.collection}")
-            self.scans = True
+        if self.scans:
+            return True
+        if self.index is None and self._prefers_scan():
+            self._begin_scan()
             if self._options.debug != "explain":
-                self._host.recurrence.note_scan(plan)
+                self._host.recurrence.note_scan(self._plan)
+        elif self._lacks_fit_index():
+            self._begin_scan(is_instead=True)
         return self.scans
+
+    def _begin_scan(self, is_instead: bool = False) -> None:
+        plan = self._plan
+        assert plan.requirements is not None
+        self.close()
+        self.index = self._host.indexes.make_temporary(plan.requirements, f"collection/{plan.requirements.collection}")
+        self.scans = True
+        self.scans_instead = is_instead
 
     def scan(self, documents: DocumentSnapshot) -> Moment | None:
         """Return the moment of a scan, or None if the query needs a stored index after all. This blocks."""
@@ -158,18 +204,26 @@ class IndexSource:
         from pynori.queries.match.scans import NeedsIndex, require_stable_page, scan  # RavenDB's clients never need it
 
         try:
-            moment = scan(self.found, self._plan, self._values, self._host.database, documents)
-            if needs_stable_ties(self._plan, self._options):
+            sifts = can_scan(self._plan) and self._options.debug != "entries"
+            moment = scan(self.found, self._plan, self._values, self._host.database, documents, sifts)
+            if needs_stable_ties(self._plan, self._options) and not self.scans_instead:
                 require_stable_page(self._plan, OpenIndex(self.found).view(moment.entries), documents, self._values)
             return moment
         except NeedsIndex:
             self._host.recurrence.note_failure(self._plan)
-            self.scans = False
+            self._may_scan_instead = self._may_scan_instead and not self.scans_instead
+            self.scans = self.scans_instead = False
             return None
 
-    async def find(self) -> Index:
+    async def _find_usable(self) -> Index:
         """Find the index, or create an automatic one. Raises IndexDoesNotExist, or OperationFailed if it has failed."""
-        index = self.index = await self._find()
+        try:
+            index = self.index = await self._find()
+        except NO_ROOM:
+            if self._may_scan_instead:
+                raise _Unfit from None
+            raise
+        self._require_fit(index)
         if not index.is_reopening:
             index.check_usable()
         index.note_query()
@@ -185,8 +239,31 @@ class IndexSource:
         """
         if self.choose_scan():
             return
+        try:
+            await self._wait_for_index(listing)
+        except _Unfit:
+            self._begin_scan(is_instead=True)
+
+    async def find(self) -> Index | None:
+        """Return the stored index that the query reads, or None if it scans. Raises as `wait` does.
+
+        This waits only for an index that is being reopened or built for the first time, and may yet turn out unfit.
+        """
+        if self.would_scan:
+            return None
+        try:
+            index = await self._find_usable()
+            if index.is_reopening or (index.is_auto and not index.was_current):
+                await self._wait_for_index(nullcontext)
+        except _Unfit:
+            return None
+        finally:
+            self.close()
+        return self.found
+
+    async def _wait_for_index(self, listing: Listing) -> None:
         while True:
-            index = await self.find()
+            index = await self._find_usable()
             is_new = index.is_auto and not index.was_current and not self._has_waited
             if self._wait_ms is None and is_new:
                 self._wait_ms = QUERY_WAIT_MS_DEFAULT
@@ -221,7 +298,7 @@ class IndexSource:
         if self._plan.access is Access.INDEX:
             return indexes.find(self._plan.index_name)
         assert needed is not None, "only a query for an automatic index comes here"
-        if not self._options.creates_index and indexes.covering(needed) is None:
+        if not (self._options.creates_index or indexes.covering(needed) or indexes.unfit_covering(needed)):
             raise IndexDoesNotExist(
                 "the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that"
             )
@@ -259,6 +336,7 @@ class IndexSource:
         """Return whether the wait is over. If it is not, something about the index has changed."""
         if index.is_closed:
             raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
+        self._require_fit(index)
         if index.is_reopening:
             async with listing(index.name):
                 await index.wait_moved()
@@ -298,30 +376,31 @@ class IndexSource:
     def open(self, listing: Listing = nullcontext) -> Moment:
         """Return the moment that the query reads. This blocks, and on the event loop raises WouldBlock instead."""
         moment = self._take_awaited()
-        if moment is None and self.scans:
-            moment = self._scan_or_wait(listing)
         while moment is None:
-            index = self.index = self.found.latest
-            try:
-                moment = None if index.is_deleted else moment_at_once(index, self._wait_ms is not None)
-            except (IndexDoesNotExist, OperationFailed):
-                if not (index.latest.is_deleted or index.is_reopening):
-                    raise
-            if moment is None and index.successor is None:
+            moment = self._scan_present() if self.scans else self._open_stored()
+            if moment is None and self.found.successor is None:
                 leave_the_loop()
                 self._host.block_on(partial(self.wait, listing))
                 moment = self._take_awaited()
         return moment
 
-    def _scan_or_wait(self, listing: Listing) -> Moment | None:
-        """Scan the present documents, or else wait for a stored index. Return the moment, if that has given one."""
+    def _open_stored(self) -> Moment | None:
+        """Return the moment of the stored index, or None if the query has to wait or to find another."""
+        index = self.index = self.found.latest
+        try:
+            return None if index.is_deleted else moment_at_once(index, self._wait_ms is not None)
+        except (IndexDoesNotExist, OperationFailed):
+            if index.latest.is_deleted or index.is_reopening or index.is_auto:
+                return None
+            raise
+
+    def _scan_present(self) -> Moment | None:
+        """Return the moment of a scan of the present documents, or None if the query needs a stored index."""
         with ExitStack() as cleanup:
             documents = cleanup.enter_context(closing(self._host.database.snapshot()))
             if (moment := self.scan(documents)) is not None:
                 cleanup.pop_all()
-                return moment
-        self._host.block_on(partial(self.wait, listing))
-        return self._take_awaited()
+            return moment
 
     def close(self) -> None:
         """Close the moment that was kept for a run which will not come."""

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final, NoReturn
 from pynori_core.index import IndexStore
 
 from pynori import limits
+from pynori.errors import IncompleteResult
 from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.feeders import make_feeder
-from pynori.indexes.feeding import Feeder, FeedResult
+from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
 from pynori.indexes.moment import Moment
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.sieves import sieve_for
@@ -41,7 +42,7 @@ STEP_DOCUMENTS_MIN: Final = 64
 
 
 class NeedsIndex(Exception):
-    """The temporary index would be too large, has an error that only a stored one can list, or cannot order a tie."""
+    """The temporary index would be too large, or cannot order a tie."""
 
 
 class _Budget:
@@ -74,30 +75,37 @@ class _Budget:
 _budgets: Final[SharedWeakSet[_Budget]] = SharedWeakSet()
 
 
-def scan(index: Index, plan: Plan, values: Values, database: Database, documents: DocumentSnapshot) -> Moment:
-    """Return the moment of a temporary index for some documents. This blocks. Raises NeedsIndex.
+def scan(
+    index: Index, plan: Plan, values: Values, database: Database, documents: DocumentSnapshot, sifts: bool
+) -> Moment:
+    """Return the moment of a temporary index for some documents. This blocks. Raises NeedsIndex or IncompleteResult.
 
-    The memory of the entries is freed with the last reference to them.
+    Unless it `sifts`, it indexes all documents. The entries are freed with the last reference to them.
     """
-    collection = plan.collection
-    assert collection is not None
     feeder = make_feeder(index.definition, database)
-    sieve = sieve_for(plan, values, documents)
+    sieve = sieve_for(plan, values, documents) if sifts else None
     store = IndexStore.create(None)
-    with closing(_Budget(index.settings.changed_bytes_max)) as budget:
-        etags, omitted_count = (None, 0) if sieve is None else _sift(sieve, documents, collection, budget)
+    with closing(_Budget(database.query_memory.size_bytes_max or index.settings.changed_bytes_max)) as budget:
+        collections = collections_to_read(feeder, documents)
+        etags, omitted_count = (None, 0) if sieve is None else _sift(sieve, documents, collections[0], budget)
         with closing(database.snapshot(documents)) as fed_documents, store.write() as writer:
             fed_documents.index_archived(ARCHIVED_RULES.index(index.definition.archived))
-            for result in _feed_in_steps(feeder, writer, fed_documents, collection, etags, budget):
+            for result in _feed_in_steps(feeder, writer, fed_documents, collections, etags, budget):
                 jobs.check()
-                if result.failed:
-                    raise NeedsIndex
+                if result.failed > result.partly_failed:
+                    raise _incomplete(result)
                 writer.merge()
                 budget.use(writer.changed_bytes)
     last_etag = documents.counts()[2]
     index.declared_fields = feeder.declared_fields
     index.opening = f"scan {last_etag}"  # so that the etag of a response changes only with the documents
     return Moment(store.read(), documents, last_etag, is_stale=False, omitted_count=omitted_count)
+
+
+def _incomplete(result: FeedResult) -> IncompleteResult:
+    document, _, message = result.errors[-1]
+    subject = f"the document '{document}'" if document else "a group"
+    return IncompleteResult(f"the query cannot take {subject} into account: {message}")
 
 
 def require_stable_page(plan: Plan, view: IndexView, documents: DocumentSnapshot, values: Values) -> None:
@@ -123,20 +131,21 @@ def _feed_in_steps(
     feeder: Feeder,
     writer: IndexWriter,
     documents: DocumentSnapshot,
-    collection: str,
+    collections: list[str],
     etags: memoryview | None,
     budget: _Budget,
 ) -> Iterator[FeedResult]:
-    """Index the documents with these etags, or for None all of the collection."""
+    """Index the documents of the only collection that have these etags, or for None all of the collections."""
     feeder.start(writer)
-    result = FeedResult(0, more=True)
     fed_count = 0
-    while etags is None and result.more:
-        result = feeder.feed(writer, documents, collection, result.last_etag, budget.step_after(fed_count))
-        fed_count += result.documents
-        yield result
+    for collection in collections:
+        result = FeedResult(0, more=etags is None)
+        while result.more:
+            result = feeder.feed(writer, documents, collection, result.last_etag, budget.step_after(fed_count))
+            fed_count += result.documents
+            yield result
     while etags:
-        result = feeder.feed(writer, documents, collection, 0, budget.step_after(fed_count), etags)
+        result = feeder.feed(writer, documents, collections[0], 0, budget.step_after(fed_count), etags)
         fed_count += result.documents
         etags = etags[result.documents :]
         yield result

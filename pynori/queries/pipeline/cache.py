@@ -30,6 +30,7 @@ from pynori.limits import (
     QUERY_SHORT_TEXTS,
     QUERY_WORKER_MS_MAX,
 )
+from pynori.queries.completeness import describe_gap
 from pynori.queries.dependencies import script_facts, time_read_by
 from pynori.queries.facts import etag_number
 from pynori.queries.json_text import encode
@@ -224,13 +225,18 @@ class Pipelines(QueryRequests):
         if index is not None:
             binding.index = index
             binding.store = index.store
-            binding.open_moment = partial(self.open_moment, index, shape.options.wait_ms is not None)
+            binding.open_moment = partial(
+                self._open_whole_moment if shape.options.requires_all else self.open_moment,
+                index,
+                shape.options.wait_ms is not None,
+            )
         if shape.computed.adds_parameters:
             binding.parameters_for = partial(self._native_parameters, shape)
         if shape.reads_outside:
             binding.outside_etag = partial(self.outside_etag, shape)
         binding.etag_seed = pipeline.etag_seed
         binding.is_volatile = shape.is_volatile
+        binding.requires_all = shape.options.requires_all
         binding.counts_results = pipeline.counts_results
         binding.response_fields = self._response_fields(pipeline)
         with self._lock:
@@ -240,6 +246,14 @@ class Pipelines(QueryRequests):
     def open_moment(self, index: Index, waits: bool) -> Moment | None:
         """Return the moment for `try_run`, or None if getting it would block."""
         return moment_at_once(index, waits)
+
+    def _open_whole_moment(self, index: Index, waits: bool) -> Moment | None:
+        """As `open_moment`, but also return None if the index lacks documents. Python then words the error."""
+        moment = self.open_moment(index, waits)
+        if moment is not None and describe_gap(index, moment):
+            moment.close()
+            return None
+        return moment
 
     def _find_index(self, shape: Shape) -> Index:
         plan = shape.plan

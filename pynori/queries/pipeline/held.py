@@ -107,12 +107,8 @@ class HeldMoments:
         indexes = []
         for request in requests:
             source = PlannedQuery(self._pipelines, await find_shape(self._pipelines, request), request).source
-            if source is None or source.would_scan:
-                continue
-            if (await source.find()).is_reopening:
-                await source.wait()
-                source.close()
-            indexes.append(source.found)
+            if source is not None and (index := await source.find()) is not None:
+                indexes.append(index)
         indexes = list({index.latest: None for index in indexes})
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import msgspec
 from pynori_core.plans import Call, result_etag
 
+from pynori.queries.completeness import require_all
 from pynori.queries.context import QueryContext
 from pynori.queries.facts import Facts
 from pynori.queries.json_text import encode
@@ -25,6 +26,7 @@ from pynori.queries.plan.planner import Plan, for_request
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import new_query_id
+from pynori.queries.threads import again_after_discard
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.runtime.scheduling import gil
@@ -229,6 +231,8 @@ class PlannedQuery:
         shape = self.shape
         pipeline = self._pipeline = self._find_pipeline()
         index = pipeline.index
+        if shape.options.requires_all:
+            require_all(self.plan, None if index is None else index.index, documents, moment)
         view = None if moment is None or index is None else index.view(moment.entries, moment.omitted_count)
         last_etag = documents.counts()[2] if moment is None else moment.last_etag
         etag = self._result_etag(pipeline, last_etag, moment)
@@ -323,10 +327,13 @@ class PlannedQuery:
 
     def begin(self, overrides: Overrides = NO_OVERRIDES) -> Execution:
         """Open the snapshots and find the matches, for a caller that takes results one by one. It must close them."""
-        return self.execute(self.open(overrides), overrides)
+        return again_after_discard(lambda: self.execute(self.open(overrides), overrides))
 
     def rehearse(self) -> Execution:
         """As `begin`, but its moment stays open for the next run. Without one, the caller ends with `close`."""
+        return again_after_discard(self._rehearse)
+
+    def _rehearse(self) -> Execution:
         context = self.open()
         context.owns_snapshots = False
         if self.source is None:

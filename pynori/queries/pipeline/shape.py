@@ -39,6 +39,7 @@ _IN_NO_ETAG: Final = (
     "scans_first",
     "widens_index",
     "has_stable_pages",
+    "requires_all",
 )
 
 options_of = attrgetter(*_OPTIONS)

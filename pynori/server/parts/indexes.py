@@ -85,7 +85,7 @@ class DatabaseIndexes(Indexes, Part):
             self._tasks.start(f"indexes of {record['DatabaseName']}", self._reconcile_followed())
 
     def problems(self) -> list[Problem]:
-        failures = {index.name: index.broken or index.progress.failure for index in self.all()}
+        failures = {index.name: index.failure for index in self.all() if not index.is_auto}
         problems = [Problem(f"index-setting/{number}", text) for number, text in enumerate(self._skipped_settings)]
         problems += [Problem(f"index/{name}", f"index {name}: {reason}") for name, reason in failures.items() if reason]
         return problems
@@ -163,7 +163,8 @@ class DatabaseIndexes(Indexes, Part):
     def _follow(self, index: Index) -> None:
         self._note_built(index)
         super()._follow(index)
-        self._other_shards.check_errors(index, self._give_up)
+        if not index.is_auto:
+            self._other_shards.check_errors(index, self._give_up)
 
     def _give_up(self, index: Index, counts: IndexProgress) -> None:
         if (worker := self._workers.get(index)) is not None:

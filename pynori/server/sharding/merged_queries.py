@@ -25,8 +25,8 @@ from pynori_core.index import IndexSnapshot, IndexStore
 from pynori import limits
 from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
-from pynori.errors import PynoriError, ShardMoved
-from pynori.indexes.auto import to_build
+from pynori.errors import IncompleteResult, IndexDiscarded, PynoriError, ShardMoved
+from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.index import Index
 from pynori.indexes.moment import Moment
@@ -209,7 +209,10 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
     planned = await gil.run(request.is_long, lambda: MergedQuery(pipelines, shape, request, began_ms))
     with span(planned.timings, "Wait"):
         merge = Merge(server, opened, request, planned.plan, planned.values)
-        planned.index, planned.answers = await merge.run()
+        try:
+            planned.index, planned.answers = await merge.run()
+        except IndexDiscarded:  # That shard scans now.
+            planned.index, planned.answers = await merge.run()
     planned.shards = merge.shards
     return planned
 
@@ -352,6 +355,10 @@ class Merge:
             if merged.has_merged:
                 _kept.put(key, kept, max(groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
                 await self._report_errors(sources[0].name, groups.errors)
+            if groups.failed_count and (
+                isinstance(definition, AutoIndexDefinition) or self._question.request.requires_all
+            ):
+                raise IncompleteResult(f"the query cannot take a group into account: {''.join(groups.errors[-1:])}")
             if self._key_condition(definition) is None:  # only then is it known how large a share of all groups fails
                 _check_errors(merged.sources, (groups.group_count, groups.failed_count))
         except BaseException:

@@ -11,7 +11,7 @@ the groups gets only those that have changed, if the index still knows them (`in
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
@@ -30,6 +30,7 @@ from pynori.indexes.group_parts import auto_results, changed_parts, static_parts
 from pynori.indexes.moment import Moment
 from pynori.indexes.tables import Definition, definition_json
 from pynori.limits import MIB
+from pynori.queries.completeness import require_all
 from pynori.queries.match.index_source import IndexSource
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.open_index import OpenIndex
@@ -127,7 +128,12 @@ async def serve(server: Host, opened: OpenDatabase, query_plan: Plan, question: 
         moment = index_source.open()
     except WouldBlock:
         moment = await server.query_threads.run(index_source.open, job)
-    source, batches = _partial_result(opened, query_plan, question, values, index_source, moment)
+    with ExitStack() as on_error:
+        on_error.callback(moment.close)
+        if question.request.requires_all:
+            require_all(query_plan, index_source.found, moment.documents, moment)
+        source, batches = _partial_result(opened, query_plan, question, values, index_source, moment)
+        on_error.pop_all()
     return Streamed(source, from_threads(server, job, _then_close(batches, moment)))
 
 

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 import pynori
 from pynori.cli.main import cli
-from pynori.errors import ConcurrencyError, DocumentConflict, InvalidArgument
+from pynori.errors import ConcurrencyError, DocumentConflict, IncompleteResult, InvalidArgument
 
 BIG = 2**63 - 1
 
@@ -65,8 +65,49 @@ def test_a_conflict_that_changes_a_count_makes_a_transaction_run_again(db, recei
         if len(counts) == 1:
             receive(version("users/1", "B", {"n": 2}), version("users/1", "C", {"n": 3}))
 
-    db.transaction(function)
-    assert counts == [1, 0]
+    with pytest.raises(IncompleteResult, match="users/1"):
+        db.transaction(function)
+    assert counts == [1]
+
+
+def check_reads_are_whole_or_refused(db, lenient):
+    for collection in ("People", "Pets"):
+        db.put(f"{collection}/9", {"n": 5}, collection=collection)
+    reads = [
+        lambda handle, name: len(handle.collection(name)),
+        lambda handle, name: len(list(handle.collection(name))),
+        lambda handle, name: len(list(handle.scan(collection=name, newest_first=True))),
+        lambda handle, name: handle.collection(name).count("n > 0"),
+        lambda handle, name: handle.collection(name).where().sum(handle.collection(name).fields.n) // 5,
+        lambda handle, name: handle.query(f"from {name} group by n select n, count() as c")[0]["c"],
+    ]
+    for read in reads * 4:  # A recurring query gets an index, and the engine runs it.
+        with pytest.raises(IncompleteResult, match=r"'People'.*'users/\d'.*allow_partial=True"):
+            read(db, "People")
+        assert read(db, "Pets") == read(lenient, "People") == 1
+    for read in (len, lambda handle: list(handle.scan()), lambda handle: list(handle.scan(prefix="Users/"))):
+        with pytest.raises(IncompleteResult):
+            read(db)
+    for id in IDS:
+        db.resolve_conflict(db.conflict(id), None)
+    assert [read(db, "People") for read in reads] == [1] * len(reads)
+
+
+@on_servers
+def test_a_read_that_would_omit_documents_in_conflict_is_refused(db, receive):
+    receive(*VERSIONS)
+    with pynori.open(f"{db.backend.server_url()}/{db.name}", allow_partial=True) as lenient:
+        check_reads_are_whole_or_refused(db, lenient)
+
+
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_a_folder_with_conflicts_refuses_such_reads_too(tmp_path, is_joined):
+    import_versions(tmp_path, VERSIONS, "--folder", str(tmp_path / "db"), "--create")
+    with (
+        pynori.open(tmp_path / "db", allow_partial=is_joined) as first,
+        pynori.open(tmp_path / "db", allow_partial=not is_joined) as second,
+    ):
+        check_reads_are_whole_or_refused(*((second, first) if is_joined else (first, second)))
 
 
 @pytest.mark.parametrize("is_joined", [False, True])
