@@ -32,6 +32,7 @@ class Service(ThreadingHTTPServer):
         self.status: Callable[[list[str]], int | None] = lambda texts: 200
         self.retry_after = ""
         self.requests: list[list[str]] = []
+        self.user_agent = ""
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -40,6 +41,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         texts = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["input"]
         self.server.requests.append(texts)
+        self.server.user_agent = self.headers["User-Agent"]
         if (status := self.server.status(texts)) is None:
             self.rfile.read()  # until the client gives up
             return
@@ -56,6 +58,12 @@ def service() -> Iterator[Service]:
         threading.Thread(target=running.serve_forever, args=(0.01,)).start()
         yield running
         running.shutdown()
+
+
+def test_a_request_names_pynori(service: Service) -> None:
+    """Proxies in front of such services refuse the name of Python's library."""
+    Embedder(service.client).vectors(["note"])
+    assert service.user_agent == f"Pynori/{pynori.__version__}"
 
 
 def test_a_500_for_one_text_fails_one_document(service: Service) -> None:

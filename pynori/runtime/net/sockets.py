@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
+from pynori import __version__
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
@@ -28,12 +29,16 @@ from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.host import defer_accepts, port_owner
 
 if TYPE_CHECKING:
+    from http.client import HTTPResponse
+    from urllib.request import BaseHandler, Request
+
     from pynori_core.net import Network
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
 _ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
 _NOT_A_NODE = "its certificate is not that of a node of this cluster"
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+USER_AGENT = f"Pynori/{__version__}"  # Proxies such as Cloudflare refuse the default of `urllib`.
 
 
 class HandshakeFailed(ConnectionError):
@@ -242,6 +247,14 @@ def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSock
     return secured
 
 
+def open_url(request: Request, timeout_ms: int, *handlers: BaseHandler) -> HTTPResponse:
+    """Send a request to a third-party service, in Pynori's name. Blocks. Raises what `urlopen` does."""
+    from urllib.request import build_opener
+
+    request.add_header("User-Agent", USER_AGENT)
+    return cast("HTTPResponse", build_opener(*handlers).open(request, timeout=timeout_ms / 1_000))
+
+
 def post_to_service(
     url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int
 ) -> tuple[int, bytes, str]:
@@ -254,13 +267,13 @@ def post_to_service(
     """
     from http.client import HTTPException
     from urllib.error import HTTPError
-    from urllib.request import Request, urlopen
+    from urllib.request import Request
 
     request = Request(url, json, {"Content-Type": "application/json"})
     if key is not None:
         request.add_unredirected_header("Authorization", f"Bearer {key}")
     try:
-        with urlopen(request, timeout=timeout_ms / 1_000) as response:
+        with open_url(request, timeout_ms) as response:
             return response.status, response.read(size_bytes_max), ""
     except HTTPError as refusal:
         with refusal:
