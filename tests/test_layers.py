@@ -21,7 +21,7 @@ SERVER = ROOT / "pynori"
 # Standard modules that Raft and SWIM must not import, because their results do not depend on their input alone.
 IMPURE = {"time", "datetime", "random", "secrets", "socket", "select", "asyncio", "threading", "os", "sys", "uuid"}
 # Libraries that are reserved for two packages. The table names those that are reserved for one.
-SHARED_LIBRARIES = {"httptools": {"http", "runtime"}, "pyarrow": {"api", "etl"}}
+SHARED_LIBRARIES = {"httptools": {"http", "runtime"}, "pyarrow": {"api", "documents", "etl", "importer"}}
 
 
 class Layers(NamedTuple):

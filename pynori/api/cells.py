@@ -20,10 +20,10 @@ from typing import Any, Protocol
 import msgspec
 
 from pynori.api.document import METADATA, decode, members_of, unwritable
-from pynori.api.precise_times import PreciseTime
 from pynori.api.spellings import pair_items, with_stored_numbers
 from pynori.api.untyped import encode_untyped
 from pynori.api.values import moment_of, to_json
+from pynori.documents.precise_times import PreciseTime
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.time.timestamps import parse_timestamp
 

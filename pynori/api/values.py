@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori.api.precise_times import numpy_times, with_nanoseconds
+from pynori.documents.precise_times import numpy_times, with_nanoseconds
 from pynori.runtime.time.builtin import builtin_time
 from pynori.runtime.time.timestamps import parse_timestamp
 

@@ -32,7 +32,6 @@ from pynori.api.mapping import shapes
 from pynori.api.models import Key
 from pynori.api.names import folded
 from pynori.api.new_rows import NewRows
-from pynori.api.precise_times import PreciseTime
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Results
 from pynori.api.round_trip import CollectionTypes, RoundTrip, RowTarget, forms_for
@@ -45,6 +44,7 @@ from pynori.api.row_identity import (
     record_of,
     refuse_duplicates,
 )
+from pynori.documents.precise_times import PreciseTime
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.system.imports import loaded

@@ -12,7 +12,9 @@ import click
 import msgspec
 
 from pynori import limits
+from pynori.cli.outputs import open_output
 from pynori.cli.terminal import say, show
+from pynori.importer.plan import Position
 from pynori.importer.preview import Description, Preview, describe
 from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection
@@ -20,6 +22,7 @@ from pynori.importer.rows import BrokenFile
 from pynori.importer.run import Counts
 from pynori.runtime.reporting.log import one_line
 from pynori.runtime.time.clock import Clock, SystemClock
+from pynori.security.keys import Key
 
 ShowProgress = Callable[[str, int, int | None], None]  # what is done, bytes read, all bytes
 _CLEAR_LINE = "\r\x1b[K"
@@ -38,8 +41,8 @@ def show_preview(found: Preview) -> None:
     show(*_reasons([(entry.line, entry.reason) for entry in found.rejected_rows]))
     if not found.is_whole_file and found.file.heading_line is not None:
         show("The import checks all rows first: a later value can turn its column into text.")
-    if found.error:
-        raise BrokenFile(found.error)
+    if problem := found.error or found.refusal:
+        raise BrokenFile(problem)
 
 
 class Report:
@@ -50,23 +53,26 @@ class Report:
         self._first_reasons: list[tuple[int, str]] = []
 
     @contextmanager
-    def watching(self, reader: Reader, rejected_path: Path) -> Iterator[None]:
+    def watching(self, reader: Reader, rejected_path: Path, key: Key | None) -> Iterator[None]:
         """Show progress during the block.
 
-        If the file turns out to be damaged, summarize what was imported until then.
+        The rejected rows are encrypted with `key`. If the import ends early, summarize what was stored until then.
         """
         self._reader = reader
         self._rejected_path = rejected_path
+        self._key = key
         self._rejected: BinaryIO | None = None
-        try:
-            with ExitStack() as self._open:
-                self._show = self._open.enter_context(shown_progress())
+        broken = None
+        with ExitStack() as self._open:
+            self._show = self._open.enter_context(shown_progress())
+            try:
                 yield
-        except BrokenFile:
+            except BrokenFile as error:
+                broken = error  # The file of rejected rows is kept only if no error passes through it.
+        if broken is not None:
             if self.counts.rows:
                 self.summarize()
-                say("Fix the file and run the same command again; stored rows are not duplicated.")
-            raise
+            raise broken
 
     def begun(self) -> None:
         self._rejected_path.unlink(missing_ok=True)
@@ -80,21 +86,25 @@ class Report:
             sys.stderr.write(_CLEAR_LINE)  # the bar may stand there
         say(one_line(text))
 
-    def progress(self, counts: Counts | None) -> None:
-        done = "checking the columns" if counts is None else f"{counts.rows} rows, {counts.rejected} rejected"
-        self._show(done, *self._reader.position())
+    def progress(self, counts: Counts | None, position: Position) -> None:
+        done = "checking the rows" if counts is None else f"{counts.rows} rows, {counts.rejected} rejected"
+        self._show(done, *position)
 
     def reject(self, entry: Rejection) -> None:
-        self._rejected = self._rejected or self._open.enter_context(self._rejected_path.open("wb"))
+        self._rejected = self._rejected or self._open.enter_context(open_output(self._rejected_path, self._key))
         self._rejected.write(msgspec.json.encode(entry) + b"\n")
         if len(self._first_reasons) <= limits.IMPORT_REJECTED_SHOWN_MAX:
             self._first_reasons.append((entry.line, entry.reason))
 
     def summarize(self) -> None:
         counts = self.counts
-        replaced = f", {counts.replaced} rows replaced by later ones" if counts.replaced else ""
-        empty = f", {counts.empty} empty rows skipped" if counts.empty else ""
-        say(f"{counts.stored} documents stored, {counts.rejected} rows rejected{replaced}{empty}")
+        details = {
+            "empty rows skipped": counts.empty,
+            "documents were there already": counts.unchanged,
+            "documents replaced": counts.replaced,
+        }
+        told = "".join(f", {count} {words}" for words, count in details.items() if count)
+        say(f"{counts.stored} documents stored, {counts.rejected} rows rejected{told}")
         for line in _reasons(self._first_reasons):
             self.note(line)
         if counts.rejected:

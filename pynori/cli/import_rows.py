@@ -8,7 +8,7 @@ import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -29,7 +29,7 @@ from pynori.documents.export.versions import is_archived
 from pynori.documents.numbers import id_prefix
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
-from pynori.errors import BadRequest, InvalidArgument, SqlFailed
+from pynori.errors import BadRequest, Corrupt, InvalidArgument, SqlFailed, WrongKey
 from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.other_kinds import is_dump
@@ -39,15 +39,18 @@ from pynori.importer.resume import Place, State, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
-from pynori.importer.target import DatabaseFacts, Refused, Target, blames_document
+from pynori.importer.target import DatabaseFacts, Refused, Stored, Target, Write, blames_document
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
-from pynori.security.sealed import is_sealed
+from pynori.security.keys import Key
+from pynori.security.sealed import MAGIC, is_sealed, read_sealed
+from pynori.text.filters import lower
 
 __all__ = ["BrokenFile", "ImportRun", "Row", "State", "command", "detect_form", "id_prefix", "read_rows"]
 
 STANDARD_INPUT = Path("-")
 _NAME_SIZE_BYTES_MAX = 200  # of a file beside which others get longer names; file systems allow 255
+_LOOKUP_IDS_MAX = 1_000  # whose documents one request reads
 
 
 def _import_options(function: Callable[..., None]) -> Callable[..., None]:
@@ -80,11 +83,12 @@ def command(
     file: Path | str, database: str | None, url: str, create: bool, dry_run: bool = False, table: str | None = None,
     query: str | None = None, **given: Any,
 ) -> None:  # fmt: skip
-    """Import a CSV, JSON or Excel file, a RavenDB dump, or a SQL table. FILE may be compressed; - is standard input.
+    """Import CSV, JSON, Excel, Parquet, a RavenDB dump or a SQL table. FILE may be compressed; - is standard input.
 
     \b
     pynori import people.csv --collection People --dry-run
     pynori import people.csv --database crm --collection People --id-field email
+    pynori import prices.csv --database shop --collection Products --id-field sku --merge
     pynori import orders.jsonl.gz --database shop --collection Orders --create
     pynori import export.jsonl --database shop                     rows with @metadata
     pynori import shop.ravendbdump --folder shop --create          into an embedded database
@@ -93,6 +97,7 @@ def command(
 
     \b
     The format is detected unless options set it. After an interruption, the same command resumes the import.
+    If a row would overwrite a document that differs, nothing is stored without --replace or --merge.
     Exit codes: 0 all rows are stored, 8 some were rejected, 3 no server, 5 no such database, 1 failed.
     """
     if not dry_run:
@@ -108,25 +113,8 @@ def command(
                 file = Path("the source")  # Error messages name `file`, and a URL may contain a password.
             _import_sql(source_url, Selection(table, query), options, dry_run, database, url, create, given)
             return
-        with (
-            nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb") as stream,
-            closing(Source(stream, file.name, encrypted=dumps.has_folder_key())) as source,
-        ):
-            if options.rows_at is None and _is_dump(file, source):
-                for option in OPTIONS:
-                    if given.get(option.field) and option.name != "collection":
-                        raise click.UsageError(f"--{option.name} does not apply to a dump")
-                if dry_run:
-                    dumps.show_sections(source.packed(), dumps.options_json(given, None))
-                else:
-                    _import_dump(source, database, url, create, given)
-                return
-            dumps.refuse_options(given, dumps.DUMP_ONLY, "a file of rows")
-            if dry_run:
-                show_preview(preview(open_reader(source, options)))
-            else:
-                _import_rows(file, open_reader(source, options), database, url, create, given)
-    except BrokenFile as error:
+        _import_file(file, options, dry_run, database, url, create, given)
+    except (BrokenFile, Corrupt, WrongKey) as error:
         end(exit_codes.FAILED, f"{file}: {error}")
     except BrokenPipeError:
         raise  # the reader of the preview has enough; click ends the program without a word
@@ -134,6 +122,39 @@ def command(
         end(exit_codes.FAILED, f"{error.filename or file}: {error.strerror}")
     except KeyboardInterrupt:
         end(exit_codes.INTERRUPTED, "interrupted. Run the same command to resume.")
+
+
+def _import_file(
+    file: Path,
+    options: ImportOptions,
+    dry_run: bool,
+    database: str | None,
+    url: str,
+    create: bool,
+    given: dict[str, Any],
+) -> None:
+    with ExitStack() as stack:
+        stream = stack.enter_context(nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb"))
+        source = stack.enter_context(closing(Source(stream, file.name, encrypted=dumps.has_folder_key())))
+        key = dumps.dump_key(given) if is_sealed(source.open().read(len(MAGIC))) else None
+        if key is not None and not dumps.has_dump_name(file):
+            plain = read_sealed(source.packed(), key, "the file")
+            source = stack.enter_context(closing(Source(plain, file.name, encrypted=True)))
+            given = given | {"dump_key_file": None}
+        if options.rows_at is None and _is_dump(file, source):
+            for option in OPTIONS:
+                if given.get(option.field) and option.name not in ("collection", "replace"):
+                    raise click.UsageError(f"--{option.name} does not apply to a dump")
+            if dry_run:
+                dumps.show_sections(source.packed(), dumps.options_json(given, None))
+            else:
+                _import_dump(source, database, url, create, given)
+            return
+        dumps.refuse_options(given, dumps.DUMP_ONLY, "a file of rows")
+        if dry_run:
+            show_preview(preview(open_reader(source, options)))
+        else:
+            _import_rows(file, open_reader(source, options), database, url, create, given, key)
 
 
 def _is_sqlite(file: Path) -> bool:
@@ -191,8 +212,15 @@ def _import_dump(source: Source, database: str | None, url: str, create: bool, g
 
 
 def _import_rows(
-    file: Path, reader: Reader, database: str | None, url: str, create: bool, given: dict[str, Any]
+    file: Path,
+    reader: Reader,
+    database: str | None,
+    url: str,
+    create: bool,
+    given: dict[str, Any],
+    key: Key | None = None,
 ) -> None:
+    """Store the rows of a reader, and exit. `key` is the one that its file was encrypted with."""
     collection, id_field = reader.options.collection, reader.options.id_field
     if database is None:
         from pynori.server.services.imports import LocalTarget
@@ -201,11 +229,11 @@ def _import_rows(
             run = ImportRun(
                 LocalTarget(folder.database, folder.on_loop), file, folder.database.name, collection, id_field
             )
-            run.store(reader, Cover(folder.database.options.key))
+            run.store(reader, Cover(folder.database.options.key or key), key)
     else:
         with _server_with(url, database, create, limits.CLIENT_TIMEOUT_MS) as client:
             run = ImportRun(client, file, database, collection, id_field)
-            run.store(reader)
+            run.store(reader, Cover(key), key)
     run.report()
 
 
@@ -251,7 +279,6 @@ class ImportRun:
         self._database = database
         self._options = ImportOptions(collection, id_field)
         self._report = Report()
-        self._is_sql = False
         self._may_lack_digits = False
 
     def go(self, source: BinaryIO, form: str, keep_text: bool) -> None:
@@ -259,18 +286,17 @@ class ImportRun:
         with closing(Source(source, self._file.name)) as opened:
             self.store(open_reader(opened, replace(self._options, form=form, keep_text=keep_text)))
 
-    def store(self, reader: Reader, cover: Cover = NO_COVER) -> None:
-        """Import the rows that are not done yet."""
+    def store(self, reader: Reader, cover: Cover = NO_COVER, key: Key | None = None) -> None:
+        """Import the rows that are not done yet. `key` encrypts the file of rejected rows."""
         place = replace(self._place(reader), cover=cover)
-        self._is_sql = isinstance(reader, SqlReader)
         self._may_lack_digits = isinstance(reader, SqlReader) and reader.may_lack_digits
-        with self._report.watching(reader, place.path(".rejected.jsonl")):
+        with self._report.watching(reader, place.path(".rejected.jsonl"), key):
             run_import(reader, self._target, place, self._report, self._report.counts)
 
     def report(self) -> None:
         """Say what was done, and exit."""
         self._report.summarize()
-        is_partial = self._report.counts.rejected or (self._is_sql and self._report.counts.replaced)
+        is_partial = self._report.counts.rejected or self._report.counts.left_over
         sys.exit(exit_codes.PARTLY_DONE if is_partial or self._may_lack_digits else exit_codes.DONE)
 
     def _place(self, reader: Reader) -> Place:
@@ -306,6 +332,20 @@ def _state_folder() -> Path:
     return folder
 
 
+class _LoadedMetadata(msgspec.Struct):
+    id: str = msgspec.field(name="@id")
+    change_vector: str = msgspec.field(name="@change-vector")
+    collection: object = msgspec.field(name="@collection", default=None)
+
+
+class _LoadedDocument(msgspec.Struct):
+    metadata: _LoadedMetadata = msgspec.field(name="@metadata")
+
+
+class _Loaded(msgspec.Struct, rename="pascal"):
+    results: list[msgspec.Raw]
+
+
 class RemoteTarget:
     """A database of a server, as the target of an import."""
 
@@ -319,26 +359,44 @@ class RemoteTarget:
         id, vector = statistics.get("DatabaseId") or "", statistics.get("DatabaseChangeVector") or ""
         return DatabaseFacts(self._client.url, self._database, id, vector, statistics.get("CountOfDocuments", 0))
 
-    def has(self, id: str) -> bool:
+    def stored(self, ids: Sequence[str]) -> list[Stored | None]:
+        by_id: dict[str, Stored] = {}
+        for start in range(0, len(ids), _LOOKUP_IDS_MAX):
+            by_id |= {lower(stored.id): stored for stored in self._load(ids[start : start + _LOOKUP_IDS_MAX])}
+        return [by_id.get(lower(id)) for id in ids] if by_id else [None] * len(ids)
+
+    def _load(self, ids: Sequence[str]) -> Iterator[Stored]:
+        """Yield the documents that exist. One in conflict fails the whole request, and is found by bisection."""
         try:
-            self._client.request("GET", database_path(self._database, "/docs", {"id": id, "metadataOnly": "true"}))
+            response = self._client.request(
+                "POST", database_path(self._database, "/docs"), msgspec.json.encode({"Ids": ids})
+            )
         except RequestFailed as error:
             if error.status not in (404, 409):
                 raise
-            return error.status == 409  # its versions are in conflict
-        return True
+            if error.status == 409 and len(ids) == 1:
+                yield Stored(ids[0])
+            elif error.status == 409:
+                yield from self._load(ids[: len(ids) // 2])
+                yield from self._load(ids[len(ids) // 2 :])
+            return
+        for json in map(bytes, msgspec.json.decode(response, type=_Loaded).results):
+            if json != b"null":
+                metadata = msgspec.json.decode(json, type=_LoadedDocument).metadata
+                collection = metadata.collection if isinstance(metadata.collection, str) else ""
+                yield Stored(metadata.id, json, metadata.change_vector, collection or "@empty")
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._ranges.setdefault(prefix, IdRanges(self._client, self._database, prefix)).take(count)
 
-    def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
+    def store(self, documents: Sequence[Write]) -> None:
         try:
             bulk_insert(self._client, self._database, documents)
         except RequestFailed as error:
             if not blames_document(error.status, error.wire_name):
                 raise
             raise Refused(str(error)) from error
-        if archived := [id for id, body in dict(documents).items() if is_archived(body)]:
+        if archived := [id for id, body, _ in documents if is_archived(body)]:
             self._archive(archived)
 
     def _archive(self, ids: list[str]) -> None:
@@ -346,14 +404,14 @@ class RemoteTarget:
 
         A bulk insert keeps their mark, but does not set their archived flag.
         """
-        try:
-            refused = self.store_extensions(msgspec.json.encode(ArchivedLine(id)) + b"\n" for id in ids)
-        except RequestFailed as error:
-            if not error.wire_name.endswith("RouteNotFoundException"):
-                raise
-            refused = {0: "this server cannot import archived documents; use a dump"}
-        for position, reason in list(refused.items())[:1]:
-            say(f"Warning: documents such as {ids[position]} were stored, but are not archived: {reason}")
+        refused = self.store_extensions(msgspec.json.encode(ArchivedLine(id)) + b"\n" for id in ids)
+        for position, reason in refused.items():
+            raise BrokenFile(f"the document '{ids[position]}' was stored, but could not be archived: {reason}")
+
+    def differing_extensions(self, lines: list[bytes]) -> list[int]:
+        path = database_path(self._database, "/import/extensions", {"dry-run": "true"})
+        response = self._client.request("POST", path, b"".join(lines))
+        return msgspec.json.decode(response, type=dict[str, list[int]])["Differing"]
 
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         answer = self._client.request("POST", database_path(self._database, "/import/extensions"), pieces)

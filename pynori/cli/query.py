@@ -2,29 +2,33 @@
 
 from __future__ import annotations
 
-import csv
-import io
+import difflib
 import unicodedata
+import warnings
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
+from pynori import Database
 from pynori.api.columns import cell_text, shortened
 from pynori.api.results import Results
 from pynori.cli import exit_codes
 from pynori.cli.explain import parameters_of
 from pynori.cli.files import using
 from pynori.cli.keys import with_keys
-from pynori.cli.named_database import database_at
-from pynori.cli.outputs import whole_file
+from pynori.cli.named_database import database_at, is_encrypted_at
+from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
+from pynori.queries.results import tables
+from pynori.rql.ast import SourceKind
+from pynori.rql.parser import parse
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.reporting.log import one_line
-
-FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
+from pynori.security.keys import Key
+from pynori.text.filters import lower
 
 
 @click.command
@@ -33,11 +37,14 @@ FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 @URL
 @click.option("--parameter", "-p", "given", multiple=True, metavar="NAME=JSON", help="A query parameter (repeatable).")
 @AS_JSON
-@click.option("--csv", "as_csv", is_flag=True, help="Print CSV. Strings that look like formulas are prefixed with '.")
+@click.option(
+    "--csv", "as_csv", is_flag=True, help="Print CSV. A string that looks like a formula or a number gets a ' first."
+)
 @click.option(
     "--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write a Parquet file (needs pyarrow)."
 )
 @with_keys
+@with_protection
 def command(
     words: tuple[str, ...], database: str | None, url: str, given: tuple[str, ...], as_json: bool, as_csv: bool,
     parquet: Path | None,
@@ -54,20 +61,37 @@ def command(
     if as_json + as_csv + (parquet is not None) > 1:
         raise click.UsageError("only one of --json, --csv and --parquet can be used")
     parameters = parameters_of(given)
-    with database_at(words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}") as opened:
+    place = words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}"
+    with database_at(place) as opened:
+        key = output_key(parquet is not None and is_encrypted_at(place, opened))
+        if key is not None and parquet is None:
+            raise click.UsageError("--output-key-file applies only to --parquet")
         results = opened.query(words[-1], **parameters)
+        _require_collection(opened, words[-1])
         with using(parquet or Path("standard output")):
             if as_json:
                 print_json(results=[*map(msgspec.Raw, results.texts())], total=results.total, index=str(results.index))
             elif as_csv:
-                _print_csv(results.columns())
+                _print_csv(list(results.texts()))
             elif parquet is not None:
-                _write_parquet(results, parquet)
+                _write_parquet(results, parquet, key)
             elif results:
                 _print_table(results.columns())
     if not as_json:
         total = max(results.total, len(results))
         say(f"{f'{len(results):,} of ' * (len(results) < total)}{total:,} result{'s' * (total != 1)}")
+
+
+def _require_collection(opened: Database, text: str) -> None:
+    """End the program if a query reads a collection that the database does not have."""
+    source = parse(text).source
+    if source.kind is not SourceKind.COLLECTION:
+        return
+    names = list(opened.collections())
+    if lower(source.name) not in map(lower, names):
+        near = difflib.get_close_matches(source.name, names, 1)
+        hint = f" Did you mean '{near[0]}'?" if near else ""
+        end(exit_codes.NOT_FOUND, f"the database has no documents in a collection '{source.name}'.{hint}")
 
 
 def _print_table(columns: dict[str, list[Any]]) -> None:
@@ -89,22 +113,19 @@ def _width(text: str) -> int:
     return sum(1 + (unicodedata.east_asian_width(each) in "WF") for each in text if not unicodedata.combining(each))
 
 
-def _print_csv(columns: dict[str, list[Any]]) -> None:
-    text = io.StringIO()
-    rows = (tuple(columns), *zip(*columns.values(), strict=True))
-    csv.writer(text).writerows(map(_csv_cell, row) for row in rows)
-    show_csv(text.getvalue())
+def _print_csv(results: list[bytes]) -> None:
+    rows = list(tables.rows_of(results, series=()))
+    show_csv(b"".join(tables.lines_of(rows, tables.columns_of(rows, metadata_last=True), is_download=False)).decode())
 
 
-def _csv_cell(value: Any) -> str:
-    is_formula = isinstance(value, str) and value.lstrip(" \n").startswith(FORMULA_STARTS)
-    return f"'{value}" if is_formula else cell_text(value)
-
-
-def _write_parquet(results: Results[Any], path: Path) -> None:
+def _write_parquet(results: Results[Any], path: Path, key: Key | None) -> None:
     try:
         from pynori.api.arrow import write_parquet
+        from pynori.importer.parquet import with_exact_columns
     except ImportError as error:
         end(exit_codes.FAILED, str(error))
-    with whole_file(path) as file:
-        write_parquet(results.to_arrow(), file)
+    # The warnings are about columns of JSON strings, whose values `with_exact_columns` keeps.
+    with warnings.catch_warnings(action="ignore", category=UserWarning):
+        table = results.to_arrow()
+    with open_output(path, key) as file:
+        write_parquet(with_exact_columns(table, list(results.texts())), file)

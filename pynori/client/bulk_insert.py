@@ -13,7 +13,8 @@ import msgspec
 
 from pynori.client.http import HttpClient, RequestFailed, database_path
 
-Document = tuple[str, bytes]  # id, JSON text of one object
+# The id and the JSON of a document, and perhaps the change vector that it must have: "" if it must not exist.
+Document = tuple[str, bytes] | tuple[str, bytes, str | None]
 IdRange = tuple[int, int, str]  # first and last number, and the tag of the node that has given them
 
 
@@ -23,7 +24,10 @@ def bulk_insert(client: HttpClient, database: str, documents: Iterable[Document]
     Raises: RequestFailed with the server's reason, ServerNotReachable.
     """
     encode = msgspec.json.encode
-    commands = [b'{"Id":%b,"Type":"PUT","Document":%b}' % (encode(id), body) for id, body in documents]
+    commands = [
+        b'{"Id":%b,"Type":"PUT","ChangeVector":%b,"Document":%b}' % (encode(id), encode(*expected or [None]), body)
+        for id, body, *expected in documents
+    ]
     operation_id = client.get_json(database_path(database, "/operations/next-operation-id"))["Id"]
     path = database_path(database, "/bulk_insert", {"id": operation_id})
     try:

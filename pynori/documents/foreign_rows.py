@@ -16,6 +16,7 @@ from pynori.documents.contents import Content
 from pynori.errors import InvalidArgument
 
 READS: Final = ("newest", "extension", "extensions", "revision")  # the methods of a snapshot that a shard runs
+OVERWRITTEN_OWNER: Final = "overwritten owner"  # the read that is `export.differences.overwritten_owner`
 
 
 class ForeignRow(msgspec.Struct, array_like=True, frozen=True):
@@ -54,9 +55,14 @@ def read_rows(
     snapshot: DocumentSnapshot, read: str, arguments: Sequence[Any], options: Mapping[str, Any]
 ) -> list[ForeignRow]:
     """Return what `ShardImports.read_rows` gives another shard."""
-    if read not in READS:
+    if read == OVERWRITTEN_OWNER:
+        from pynori.documents.export.differences import overwritten_owner  # It uses modules that use this one.
+
+        result = overwritten_owner(snapshot, *arguments)
+    elif read in READS:
+        result = getattr(snapshot, read)(*arguments, **options)
+    else:
         raise InvalidArgument(f"a read of rows must be one of {', '.join(READS)}, got '{read[:40]}'")
-    result = getattr(snapshot, read)(*arguments, **options)
     items = result if isinstance(result, list) else [result]
     return [
         ForeignRow(*(getattr(item, name) for name in ForeignRow.__struct_fields__))

@@ -37,14 +37,6 @@ _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
-def canonical_value(json: bytes) -> bytes:
-    """Return the one text that all spellings of a JSON value share."""
-    try:
-        return _encode_sorted(_decode(json))
-    except _UNREADABLE:
-        return json
-
-
 def _canonical_content(json: bytes) -> bytes:
     try:
         document = _decode(json)

@@ -16,10 +16,12 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.numbers import id_prefix
+from pynori.importer.contents import QUERY_METADATA
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import Row, excerpt
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_timestamp
+from pynori.text.filters import lower
 
 Members = dict[str, msgspec.Raw]
 
@@ -44,6 +46,7 @@ class DocumentMaker:
         self._ending = b',"@metadata":{"@collection":%b}}' % _encode(options.collection)
         self._id_name = "_id" if options.id_field is None else options.id_field
         self._decode_essentials = _essentials_decoder(self._id_name)
+        self.has_own_collections = False  # whether a row has named its collection
         self._has_unwrapped = False
         self._has_used_own_ids = False
 
@@ -58,11 +61,18 @@ class DocumentMaker:
             essentials = self._decode_essentials(text)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             essentials = None
-        if essentials is None or essentials.metadata or self._options.collection is None or _DOLLAR in text:
+        lacks_id_field = essentials and not essentials.id and self._options.id_field is not None
+        if (
+            essentials is None
+            or essentials.metadata
+            or self._options.collection is None
+            or _DOLLAR in text
+            or lacks_id_field
+        ):
             members = self._members(text)
-            id, body = self._apply_metadata(members), _encode(members)
+            id, body = self._apply_metadata(members, row.member_name), _encode(members)
         else:  # the usual row needs nothing but its metadata appended
-            id = self._id_from_field(essentials.id, self.prefix) if essentials.id or self._options.id_field else ""
+            id = self._id_from_field(essentials.id, self.prefix, row.member_name)
             without_closing_brace = text.rstrip()[:-1].rstrip()
             body = without_closing_brace + (
                 self._ending[1:] if without_closing_brace[-1] == _OPENING_BRACE else self._ending
@@ -79,7 +89,7 @@ class DocumentMaker:
             id = self.prefix + key
             _check_id(id)
         elif self._options.id_field is not None:
-            id = self._id_from_field(_decode_members(row.text).get(self._id_name), self.prefix)
+            id = self._id_from_field(_field_at(_decode_members(row.text), self._id_name), self.prefix)
             _check_id(id)
         else:
             id = ""
@@ -106,13 +116,17 @@ class DocumentMaker:
             raise Rejected(explain(text, error)) from None
         return members
 
-    def _apply_metadata(self, members: Members) -> str:
+    def _apply_metadata(self, members: Members, member_name: str | None) -> str:
         """Complete the row's own @metadata, and return its id."""
         options = self._options
         try:
             metadata = _decode_members(members.get("@metadata", b"{}"))
         except msgspec.DecodeError:
             raise Rejected("its @metadata is not a JSON object") from None
+        for name in QUERY_METADATA:
+            metadata.pop(name, None)
+        if _id_text(metadata.get("@collection")):
+            self.has_own_collections = True
         if options.collection is not None:
             metadata["@collection"] = self._collection
         id = "" if options.new_ids or options.id_field is not None else _id_text(metadata.get("@id"))
@@ -121,17 +135,21 @@ class DocumentMaker:
             collection = _id_text(metadata.get("@collection"))
             if not collection:
                 raise Rejected("no collection: its @metadata has no @collection, and --collection is not given")
-            id = self._id_from_field(members.get(self._id_name), id_prefix(collection))
+            id = self._id_from_field(_field_at(members, self._id_name), id_prefix(collection), member_name)
             if not id and options.collection is None:
                 raise Rejected("no id: its @metadata has no @id, and --id-field is not given")
         members["@metadata"] = msgspec.Raw(_encode(metadata))
         return id
 
-    def _id_from_field(self, field: msgspec.Raw | None, prefix: str) -> str:
-        """Return the id from a row's id field, or "" if it needs a new one. A value with a slash gets no prefix."""
+    def _id_from_field(self, field: msgspec.Raw | None, prefix: str, member_name: str | None = None) -> str:
+        """Return the id from a row's id field or from its name in an object of rows, or "" if it needs a new one."""
         name = self._options.id_field
-        if name is None:
-            if self._options.new_ids or not (value := _id_text(field)):
+        if self._options.new_ids:
+            return ""
+        if name is None and member_name is not None:
+            value = member_name
+        elif name is None:
+            if not field or not (value := _id_text(field)):
                 return ""
             self._has_used_own_ids = True
         elif not field:
@@ -140,7 +158,16 @@ class DocumentMaker:
             raise Rejected(f"the id field {name} must be a non-empty string or a number")
         if _CONTROL.search(value):
             raise Rejected(f"the id {excerpt(value)} contains a control character")
-        return value if "/" in value else prefix + value
+        return value if "/" in value and lower(value).startswith(lower(prefix)) else prefix + value
+
+
+def _field_at(members: Members, path: str) -> msgspec.Raw | None:
+    """Return the member of this name or, if there is none, the value to which its parts between dots lead."""
+    if path in members:
+        return members[path]
+    name, _, rest = path.partition(".")
+    inner = bytes(members.get(name, b""))
+    return _field_at(_decode_members(inner), rest) if inner.startswith(b"{") else None
 
 
 def _essentials_decoder(id_name: str) -> Callable[[bytes], Any]:
@@ -167,6 +194,8 @@ def _id_text(value: msgspec.Raw | None) -> str:
 def _check_id(id: str) -> None:
     if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
         raise Rejected(f"the id is longer than ID_SIZE_BYTES_MAX = {limits.ID_SIZE_BYTES_MAX} bytes")
+    if "\0" in id:
+        raise Rejected(f"the id {excerpt(id)} contains a NUL character")
     if id.endswith(("/", "|")):
         raise Rejected(f"the id {excerpt(id)} ends with '/' or '|', which would make the server generate an id")
 

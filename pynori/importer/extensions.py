@@ -13,6 +13,7 @@ from collections.abc import Sequence
 import msgspec
 
 from pynori import limits
+from pynori.documents.export.lines import ConflictLine
 from pynori.importer.target import Target
 from pynori.security.sealed_temporary import temporary_file
 
@@ -54,6 +55,20 @@ def owner_of(text: bytes) -> str:
     return row.id or (row.document.metadata.id if row.document else "")
 
 
+def conflict_version(text: bytes) -> tuple[str, bytes] | None:
+    """Return the id and the JSON of the version in a `Conflict` row, or None for a broken row."""
+    try:
+        row = msgspec.json.decode(text, type=ConflictLine)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    return row.id, bytes(row.document)
+
+
+def as_line(text: bytes) -> bytes:
+    """Return a row as one line, with its end."""
+    return text.replace(b"\n", b" ") + b"\n"
+
+
 class ExtensionRows:
     """Sends such rows to the target."""
 
@@ -70,7 +85,7 @@ class ExtensionRows:
         last = max((index for index, kind, _ in rows if kind != b"Content"), default=-1)
         refused: dict[int, str] = {}
         for index, _, text in rows:
-            self._file.write(text.replace(b"\n", b" ") + b"\n")
+            self._file.write(as_line(text))
             self._indexes.append(index)
             if index == last:
                 self._file.seek(0)

@@ -10,10 +10,9 @@ remaining entries are loaded into a temporary SQLite table. FORMAT.md describes 
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import chain
 from typing import IO
@@ -21,16 +20,17 @@ from typing import IO
 import msgspec
 from pynori_core.base import xxh3_64_of
 
+from pynori.importer.blocks import BlockFile
 from pynori.importer.cover import NO_COVER, Cover
-from pynori.importer.rows import BrokenFile, Row
-from pynori.runtime.system.host import sync_file
+from pynori.importer.rows import Row
+from pynori.importer.scratch import scratch_database
 
 _KEY_SIZE_BYTES = 12
 _HASHES = struct.Struct("<QQ")
 _TEXT, _VALUES = slice(12, 20), slice(20, 28)
 _encode = msgspec.json.Encoder(enc_hook=str).encode  # a cell of a workbook may be of a subclass of str
 _TO_COMMAS = bytes.maketrans(b";\t|", b",,,")
-_decode_block = msgspec.json.Decoder(tuple[list[bytes], list[str]]).decode
+_DECODER = msgspec.json.Decoder(tuple[list[bytes], list[str]])
 
 
 def fingerprint(row: Row) -> bytes:
@@ -62,32 +62,19 @@ def _parts(mark: bytes) -> tuple[bytes, bytes, bytes]:
     return mark[:_KEY_SIZE_BYTES], mark[_TEXT], mark[_VALUES]
 
 
-def scratch_database() -> sqlite3.Connection:
-    """Open an SQLite database in an unnamed temporary file, for data that grows with the size of the import."""
-    connection = sqlite3.connect("")
-    connection.executescript("pragma journal_mode = off; pragma temp_store = file")
-    return connection
-
-
 class Ledger:
-    """The entries in a file that is open for reading and writing."""
+    """The entries in a file. Only `append` writes to it."""
 
     def __init__(self, file: IO[bytes], cover: Cover = NO_COVER) -> None:
         self._cover = cover
-        self._file = file
-        self.unclaimed_count = 0  # entries of earlier runs that no row has asked for
-        self._size_bytes = 0
-        for end, _, ids in self._blocks(file.seek(0, os.SEEK_END)):
-            self.unclaimed_count += len(ids)
-            self._size_bytes = end
-        file.truncate(self._size_bytes)
-        blocks = self._blocks(self._size_bytes)
-        self._in_order = chain.from_iterable(zip(marks, ids, strict=False) for _, marks, ids in blocks)
+        self._file = BlockFile(file, cover, _DECODER)
+        self.unclaimed_count = self._file.id_count  # entries of earlier runs that no row has asked for
+        self._in_order = chain.from_iterable(zip(marks, ids, strict=False) for marks, ids in self._file.blocks())
         self._index: sqlite3.Connection | None = None  # of the other entries, once a row has come out of order
 
     @property
     def is_empty(self) -> bool:
-        return not self._size_bytes
+        return self._file.is_empty
 
     def close(self) -> None:
         if self._index is not None:
@@ -121,39 +108,13 @@ class Ledger:
         self.unclaimed_count -= 1
         return self._cover.show(hidden_id).decode()
 
-    def unclaimed_example(self) -> str:
-        """An id that no row has asked for. Call it once, at the end, if there is one."""
+    def unclaimed_ids(self) -> Iterator[str]:
+        """Yield the ids that no row has asked for. Call it once, after the last claim."""
         if self._index is None:
-            return next(self._in_order)[1]
-        return self._cover.show(self._index.execute("select id from entries").fetchone()[0]).decode()
+            return (id for _, id in self._in_order)
+        return (self._cover.show(id).decode() for (id,) in self._index.execute("select id from entries"))
 
-    def append(self, marks: Sequence[bytes], ids: Sequence[str]) -> None:
+    def append(self, marks: list[bytes], ids: list[str]) -> None:
         """Add entries. They are on disk when this returns."""
-        self._file.seek(self._size_bytes)
-        self._size_bytes += self._file.write(self._cover.hide(msgspec.json.encode((marks, ids))) + b"\n")
-        self._file.flush()
-        sync_file(self._file.fileno())
-
-    def ids(self) -> Iterator[list[str]]:
-        """The ids of all entries, a segment at a time."""
-        return (ids for _, _, ids in self._blocks(self._size_bytes))
-
-    def _blocks(self, size_bytes: int) -> Iterator[tuple[int, list[bytes], list[str]]]:
-        """Yield the end offset, the fingerprints and the ids of each line of the file.
-
-        A torn last line is ignored, which is safe because its rows were never sent.
-        """
-        offset = 0
-        while offset < size_bytes:
-            self._file.seek(offset)
-            line = self._file.readline()
-            offset += len(line)
-            if not line.endswith(b"\n"):
-                return
-            try:
-                marks, ids = _decode_block(self._cover.show(line))
-            except (msgspec.DecodeError, UnicodeDecodeError):
-                if offset < size_bytes:
-                    raise BrokenFile("the record of ids from an earlier run is damaged. Use --start-over.") from None
-                return
-            yield offset, marks, ids
+        self._file.append(marks, ids)
+        self._file.sync()

@@ -12,7 +12,7 @@ from typing import Any
 from pynori.letters import to_lower
 from pynori.runtime.time.timestamps import expand_format, parse_formatted
 
-FORMS = ("json", "jsonl", "csv", "xlsx")
+FORMS = ("json", "jsonl", "csv", "xlsx", "parquet")
 TYPES = ("text", "number", "boolean", "date", "json")
 NO_SEPARATOR = "\x1f"  # the unit separator, which text does not hold
 SEPARATOR_NAMES = {"comma": ",", "semicolon": ";", "tab": "\t", "bar": "|", "space": " ", "none": NO_SEPARATOR}
@@ -25,6 +25,8 @@ class ImportOptions:
     collection: str | None = None
     id_field: str | None = None
     new_ids: bool = False
+    replace: bool = False
+    merge: bool = False
     form: str | None = None
     encoding: str | None = None
     separator: str | None = None
@@ -114,10 +116,13 @@ OPTIONS = (
     Option("collection", "collection", "NAME",
            "The collection of the documents. Without it, the @metadata of each row names one."),
     Option("id-field", "id_field", "NAME",
-           "The field with the id. '7' becomes 'people/7'; a value with '/' stays as it is."),
+           "The field with the id, or a path such as key.id. '7' becomes 'people/7'."),
     Option("new-ids", "new_ids", "", "Give each row a new id, even if it has an @id or _id.", _switch),
+    Option("replace", "replace", "", "Replace a stored document that has the id of a row, and differs.", _switch),
+    Option("merge", "merge", "", "Write a row's fields into the stored document of its id, and keep the others.",
+           _switch),
     Option("format", "form", "|".join(FORMS), "The file format.", _one_of({form: form for form in FORMS})),
-    Option("encoding", "encoding", "NAME", "The character encoding, such as utf-8 or windows-1250.", _encoding),
+    Option("encoding", "encoding", "NAME", "The encoding if it is not UTF-8, such as windows-1252.", _encoding),
     Option("separator", "separator", "CHARACTER",
            "The character between values, or " + ", ".join(SEPARATOR_NAMES) + ".", _separator),
     Option("quote", "quote", "double|single|none", "The quotes around values.",
@@ -133,7 +138,8 @@ OPTIONS = (
     Option("date-format", "date_formats", "FORMAT",
            "Store columns of this format, such as %d.%m.%Y or iso, as ISO dates.", _date_format, True),
     Option("null", "nulls", "WORD", "A word that means a missing value, such as NA or NaN.", str, True),
-    Option("rows-at", "rows_at", "PATH", "The array of rows within a JSON object, such as data.items; '.' for none."),
+    Option("rows-at", "rows_at", "PATH",
+           "The array or object of rows within JSON, such as data.items; '*' for the file's members, '.' for none."),
     Option("plain-json", "plain_json", "", "Keep MongoDB's wrappers, such as $oid and $date, as they are.", _switch),
     Option("start-over", "start_over", "", "Ignore earlier runs of this import instead of resuming.", _switch),
 )  # fmt: skip
@@ -155,4 +161,6 @@ def parse_options(texts_of: Callable[[Option], Sequence[str]]) -> ImportOptions:
     options = ImportOptions(**fields)
     if options.new_ids and (options.id_field is not None or options.collection is None):
         raise ValueError("--new-ids requires --collection and cannot be used with --id-field")
+    if options.replace and options.merge:
+        raise ValueError("--replace and --merge cannot be used together")
     return options

@@ -10,8 +10,7 @@ _CONVERT = "save it as CSV or JSON lines"
 _BINARY = (
     (rb"\xd0\xcf\x11\xe0", "an old (.xls) or encrypted Excel workbook; save it as .xlsx without a password, or as CSV"),
     (rb"PK\x03\x04.{26}mimetypeapplication/vnd\.oasis", "an OpenDocument file; save it as .xlsx or CSV"),
-    (rb"PAR1\x15", f"a Parquet file; {_CONVERT}"),
-    (rb"ARROW1\x00", f"an Arrow file; {_CONVERT}"),
+    (rb"ARROW1\x00", f"an Arrow file; {_CONVERT}, or as Parquet"),
     (rb"Obj\x01", f"an Avro file; {_CONVERT}"),
     (rb"SQLite format 3\x00", "an SQLite database; import the uncompressed file with pynori import FILE --table NAME"),
     (rb".{8}DUCK.\x00", f"a DuckDB database; choose a table and {_CONVERT}"),
@@ -60,4 +59,6 @@ def refuse_text(start: str) -> None:
         if re.match(pattern, probe):
             raise BrokenFile(f"this is {kind}")
     if len(set(_CONTROL.findall(probe))) > 2 or 4 * probe.count("\0") > len(probe):
-        raise BrokenFile("this is a binary file; expected CSV, JSON or an Excel workbook")
+        raise BrokenFile(
+            "this is a binary file; expected CSV, JSON, Excel or Parquet. Text in UTF-16 needs --encoding."
+        )

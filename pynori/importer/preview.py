@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from contextlib import closing
 
 import msgspec
 
 from pynori import limits
-from pynori.importer.documents import DocumentMaker, Rejected
+from pynori.importer.admission import Admission
+from pynori.importer.cover import NO_COVER
 from pynori.importer.options import SEPARATOR_NAMES
 from pynori.importer.reader import CsvReader, JsonReader, Reader, TableReader, WorkbookReader
 from pynori.importer.rejected import Rejection, rejection
+from pynori.importer.resume import Place, earlier_runs_at
 from pynori.importer.rows import EMPTY, BrokenFile, Row
+from pynori.importer.scratch import IdSet
 from pynori.importer.sql_rows import SqlReader
 from pynori.importer.tables.layout import UNUSED
-from pynori.text.filters import lower
+from pynori.importer.target import Target
 
 _TYPES_BY_START = {b'"': "text", b"t": "boolean", b"f": "boolean", b"n": "null", b"[": "array", b"{": "object"}
 
@@ -48,8 +51,11 @@ class Preview(msgspec.Struct, rename="pascal"):
     rows: list[PreviewRow] = []
     rejected_rows: list[Rejection] = []
     error: str | None = None  # the damage at which the import will end
+    refusal: str | None = None  # why the import will not begin, by the rows read
+    has_own_collections: bool = False  # whether a row names its collection
     rows_without_id: int = 0  # of the rows read; each becomes a new document
-    rows_replacing: int | msgspec.UnsetType = msgspec.UNSET  # those with the id of a stored document, if that is known
+    rows_replacing: int | msgspec.UnsetType = msgspec.UNSET  # those whose stored document differs, if that is known
+    rows_unchanged: int = 0  # those that the database has already
 
 
 def describe(reader: Reader) -> Description:
@@ -67,52 +73,37 @@ def describe(reader: Reader) -> Description:
     elif isinstance(reader, WorkbookReader):
         description.sheet = reader.sheet.name
     elif isinstance(reader, JsonReader):
-        description.rows_at = ".".join(reader.envelope.path)
+        description.rows_at = "*" if reader.envelope.path == () else ".".join(reader.envelope.path or ())
     return description
 
 
-def preview(reader: Reader, stored_collection: Callable[[str], str | None] | None = None) -> Preview:
-    """Read the first rows, and store nothing.
-
-    `stored_collection` returns the collection of the target's document with an id, or None if it has none.
-    """
+def preview(reader: Reader, target: Target | None = None, place: Place | None = None) -> Preview:
+    """Plan the first rows as an import into `target` would, which keeps its files at `place`. Nothing is written."""
     result = Preview(describe(reader), reader.notes())
-    maker = DocumentMaker(reader.options)
+    rows = _first_rows(reader, result)
+    with (
+        earlier_runs_at(place, reader.options, [] if target is None else target.facts().ids) as earlier,
+        closing(IdSet(NO_COVER if place is None else place.cover)) as ids,
+    ):
+        admission = Admission(reader.options, target, earlier, ids)
+        steps = admission.plan(rows)
     documents = []
-    replacing_count = 0
-    for row in _first_rows(reader, result):
-        try:
-            id, body = maker.make(row)
-            if id and stored_collection is not None and (collection := stored_collection(id)) is not None:
-                _require_collection(id, body, collection)
-                replacing_count += 1
-            documents.append(PreviewRow(row.line, id or None, msgspec.Raw(msgspec.json.format(body, indent=-1))))
-        except Rejected as error:
-            if row.reason != EMPTY:
-                result.rejected_rows.append(rejection(row, str(error), None))
+    for row, step in zip(rows, steps, strict=True):
+        if step.reason and step.reason != EMPTY:
+            result.rejected_rows.append(rejection(row, step.reason, None))
+        elif not step.reason and not step.extension:
+            body = msgspec.Raw(msgspec.json.format(step.body, indent=-1))
+            documents.append(PreviewRow(row.line, step.id or None, body))
     result.rows = documents[: limits.IMPORT_PREVIEW_ROWS]
     result.file.columns = result.file.columns or _field_types(documents)
-    result.notes += maker.notes()
+    result.notes += admission.maker.notes()
+    result.refusal = admission.refusal() or None
+    result.has_own_collections = admission.maker.has_own_collections
     result.rows_without_id = sum(not document.id for document in documents)
-    if stored_collection is not None:
-        result.rows_replacing = replacing_count
-    ids = [lower(previewed.id) for previewed in documents if previewed.id]
-    if repeated := len(ids) - len(set(ids)):
-        outcome = "will be rejected" if isinstance(reader, SqlReader) and reader.is_keyed else "will replace it"
-        result.notes.append(f"{repeated} rows have the id of an earlier row, and {outcome}.")
+    result.rows_unchanged = sum(step.is_done for step in steps)
+    if target is not None:
+        result.rows_replacing = admission.replacing_count
     return result
-
-
-def _require_collection(id: str, body: bytes, stored: str) -> None:
-    """Raise Rejected if a document would replace one of another collection, which the database refuses."""
-    try:
-        members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
-        metadata = msgspec.json.decode(members.get("@metadata", b"{}"), type=dict[str, msgspec.Raw] | None) or {}
-        collection = msgspec.json.decode(metadata.get("@collection", b"null"), type=str | None)
-    except msgspec.DecodeError as error:
-        raise Rejected(f"the metadata is invalid: {error}") from error
-    if lower(collection or "@empty") != lower(stored or "@empty"):
-        raise Rejected(f"the id '{id}' belongs to a document of the collection '{stored or '@empty'}'")
 
 
 def _first_rows(reader: Reader, result: Preview) -> list[Row]:

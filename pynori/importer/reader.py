@@ -1,6 +1,6 @@
 """Detects the format of a file from its beginning, and provides a `Reader` for its rows.
 
-`open_reader` chooses among JSON, CSV, Excel workbooks and files of rejected rows. A reader can make several *passes*
+`open_reader` chooses among JSON, CSV, Excel, Parquet and files of rejected rows. A reader can make several *passes*
 over the file. A table needs a full pass, the *survey*, to find the types of its columns before its rows are read.
 """
 
@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from pynori import limits
-from pynori.importer.decoding import WESTERN, decoded, guess_encoding, search_encoding
-from pynori.importer.objects.envelopes import COUCHDB, couchdb_document, find_envelope
+from pynori.importer.decoding import decoded
+from pynori.importer.objects.envelopes import COUCHDB, STREAM, couchdb_document, find_envelope, stream_items
 from pynori.importer.objects.scanner import Scanner
 from pynori.importer.options import ImportOptions
 from pynori.importer.other_kinds import refuse_binary, refuse_dump, refuse_text
-from pynori.importer.rejected import TableRow, holds_rejections, mended_rows
+from pynori.importer.rejected import holds_rejections, mended_rows
 from pynori.importer.rows import BrokenFile, Row
 from pynori.importer.source import Source
 from pynori.importer.tables.dialects import guess_dialect
@@ -26,10 +26,13 @@ from pynori.importer.tables.heading import Heading, find_heading
 from pynori.importer.tables.layout import Layout
 from pynori.importer.tables.records import Dialect, Record, read_records
 from pynori.importer.tables.table import Table
-from pynori.runtime.files.encodings import evident_encoding
+from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
+from pynori.runtime.time.builtin import import_unfrozen
 
 _LINES_SUFFIXES = (".jsonl", ".ndjson", ".geojsonl")
 _JSON_SUFFIXES = (".json", ".geojson", *_LINES_SUFFIXES)
+_PARQUET_MAGIC = b"PAR1\x15"
+_EXPORTED_CSV = re.compile(r'"?@id"?[,;\t\r\n]')
 _SURELY_JSON = re.compile(r'[\s\x1e]*(\[\s*)?\{\s*"[^"\n]*"\s*:')
 
 
@@ -37,6 +40,7 @@ class Reader(ABC):
     """The rows of one file. Everything here raises BrokenFile."""
 
     kind: str  # in words, for people
+    layout: Layout | None = None  # with which the rows of a table are read
 
     def __init__(self, source: Source, options: ImportOptions, encoding: str) -> None:
         self.source = source
@@ -54,18 +58,12 @@ class Reader(ABC):
         """The text of the first row, by which the next run recognizes input that has no name."""
         return next((row.source or row.text for row in self.rows()), b"")
 
-    def layout_of(self, row: Row) -> Layout | None:
-        """The layout with which a row was read, if it is of a table."""
-        return None
-
     def position(self) -> tuple[int, int | None]:
         """The bytes that the current pass has read, and all that there are, if that is known."""
         return self.source.offset, self.source.size_bytes
 
     def notes(self) -> list[str]:
         """The guesses that the user should know of."""
-        if self.encoding == WESTERN and self.options.encoding is None:
-            return ["The file is not UTF-8, and is read as Windows-1252. For another encoding, use --encoding."]
         return []
 
     def _text(self, last: bool) -> Iterator[str]:
@@ -78,23 +76,24 @@ def open_reader(source: Source, options: ImportOptions) -> Reader:
     refuse_binary(start)
     if options.form == "xlsx" or start.startswith(b"PK\x03\x04") or (source.suffix == ".xlsx" and not start):
         return WorkbookReader(source, options)
-    evident = evident_encoding(start)
-    encoding = evident if options.encoding in (None, (evident or "")[:6]) else options.encoding  # utf-16 has two orders
-    sample = "".join(decoded(io.BytesIO(start), encoding or "utf-8"))
+    if options.form == "parquet" or start.startswith(_PARQUET_MAGIC):
+        return ParquetReader(source, options)
+    encoding = evident_encoding(start) or options.encoding or "utf-8"
+    _refuse_other_kinds(start.decode(encoding, "replace").lstrip(BYTE_ORDER_MARK), options)
+    sample = "".join(decoded(io.BytesIO(start), encoding, is_whole=len(start) < limits.IMPORT_SAMPLE_SIZE_BYTES))
     form = options.form or guess_form(sample, source.suffix)
-    if options.rows_at is None:
-        refuse_dump(sample)
-    if options.form is None and not _SURELY_JSON.match(sample):
-        refuse_text(sample)
-    is_whole = len(start) < limits.IMPORT_SAMPLE_SIZE_BYTES
-    if encoding is None and not start.isascii():
-        encoding = _guess_encoding(start + b"\n" * is_whole, form)
-        sample = "".join(decoded(io.BytesIO(start), encoding))
     if form == "csv":
         return CsvReader(source, options, encoding, sample)
     if options.rows_at is None and holds_rejections(sample):
-        return RejectedReader(source, options, encoding or "utf-8")
-    return JsonReader(source, options, encoding or "utf-8", sample, form)
+        return RejectedReader(source, options, encoding)
+    return JsonReader(source, options, encoding, sample, form)
+
+
+def _refuse_other_kinds(start: str, options: ImportOptions) -> None:
+    if options.rows_at is None:
+        refuse_dump(start)
+    if options.form is None and not _SURELY_JSON.match(start) and not _EXPORTED_CSV.match(start):
+        refuse_text(start)
 
 
 def guess_form(sample: str, suffix: str) -> str:
@@ -110,34 +109,50 @@ def guess_form(sample: str, suffix: str) -> str:
     return "json" if start == "[" else "jsonl"
 
 
-def _guess_encoding(start: bytes, form: str) -> str:
-    try:
-        return guess_encoding(start)
-    except BrokenFile:
-        if form == "csv":
-            raise
-        return "utf-8"  # which JSON has to be; a row with other bytes is rejected
-
-
 class JsonReader(Reader):
-    """Arrays, objects one after the other, or an array within an object."""
+    """Arrays, objects one after the other, or an array or object of rows within an object."""
 
     def __init__(self, source: Source, options: ImportOptions, encoding: str, sample: str, form: str) -> None:
         super().__init__(source, options, encoding)
         is_lines = options.form == "jsonl" or (options.form is None and source.suffix in _LINES_SUFFIXES)
         self.envelope = find_envelope(sample, options, is_lines=is_lines)
         self._open_arrays = form == "json"
-        self.kind = self.envelope.kind or ("JSON" if form == "json" or self.envelope.path else "JSON lines")
+        self.kind = self.envelope.kind or ("JSON" if form == "json" or self.envelope.path is not None else "JSON lines")
 
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         scanner = Scanner(self._text(last))
-        if not self.envelope.path:
-            return scanner.rows(open_arrays=self._open_arrays)
-        rows = scanner.rows_at(self.envelope.path)
+        if self.envelope.path is None:
+            rows = scanner.rows(open_arrays=self._open_arrays)
+            return stream_items(rows) if self.envelope.kind == STREAM else rows
+        rows = scanner.rows_at(self.envelope.path, self.envelope.error_name)
         return map(couchdb_document, rows) if self.envelope.kind == COUCHDB else rows
 
-    def notes(self) -> list[str]:
-        return super().notes() + ([self.envelope.note] if self.envelope.note else [])
+
+class ParquetReader(Reader):
+    """A Parquet file, whose columns have their own types."""
+
+    kind = "Parquet"
+
+    def __init__(self, source: Source, options: ImportOptions) -> None:
+        super().__init__(source, options, "")
+        if source.compression:
+            raise BrokenFile(f"this is a Parquet file within {source.compression}; unpack it first")
+        try:
+            import_unfrozen("pyarrow")
+            from pynori.importer.parquet import ParquetFile
+        except ImportError:
+            raise BrokenFile("Parquet files need pyarrow: pip install 'pynori[tables]'") from None
+        self._file = ParquetFile(source.whole())
+        self._line = 0
+
+    def position(self) -> tuple[int, int | None]:
+        size_bytes = self.source.size_bytes or 0
+        return size_bytes * self._line // max(self._file.row_count, 1), size_bytes
+
+    def rows(self, *, last: bool = False) -> Iterator[Row]:
+        for row in self._file.rows():
+            self._line = row.line
+            yield row
 
 
 class RejectedReader(Reader):
@@ -148,9 +163,6 @@ class RejectedReader(Reader):
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         for entry in Scanner(self._text(last)).rows(open_arrays=False):
             yield from mended_rows(entry)
-
-    def layout_of(self, row: Row) -> Layout | None:
-        return row.table if isinstance(row, TableRow) else None
 
 
 class TableReader(Reader):
@@ -164,7 +176,7 @@ class TableReader(Reader):
         """The records from the beginning."""
 
     def _begin(self, dialect: Dialect, heading: Heading) -> None:
-        self.table = Table(dialect, heading, self.options)
+        self.table = Table(dialect, heading, self.options, isinstance(self, WorkbookReader))
         self.options = replace(self.options, id_field=self.table.id_field)
         self.table.observe(next(self.table.batches(self._records(False)), []))
         self.layout = self.table.layout()
@@ -173,16 +185,14 @@ class TableReader(Reader):
         for batch in self.table.batches(self._records(False)):
             self.table.observe(batch)
             on_progress()
+        self.table.end_survey()
         self.layout = self.table.layout()
 
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         return self.table.rows(self._records(last))
 
-    def layout_of(self, row: Row) -> Layout | None:
-        return self.layout
-
     def notes(self) -> list[str]:
-        return [*super().notes(), *self.table.notes()]
+        return list(self.table.notes())
 
 
 class CsvReader(TableReader):
@@ -190,17 +200,10 @@ class CsvReader(TableReader):
 
     kind = "CSV"
 
-    def __init__(self, source: Source, options: ImportOptions, encoding: str | None, sample: str) -> None:
-        """`encoding` is None if the sample is pure ASCII. The survey then looks further for the encoding."""
-        super().__init__(source, options, encoding or "utf-8")
-        self._is_encoding_open = encoding is None
+    def __init__(self, source: Source, options: ImportOptions, encoding: str, sample: str) -> None:
+        super().__init__(source, options, encoding)
         dialect, heading, self._first_line = guess_dialect(sample, options)
         self._begin(dialect, heading)
-
-    def survey(self, on_progress: Callable[[], None]) -> None:
-        if self._is_encoding_open:
-            self.encoding = search_encoding(self.source.open(), on_progress)
-        super().survey(on_progress)
 
     def _records(self, last: bool) -> Iterator[Record]:
         return read_records(self._text(last), self.table.dialect, self._first_line)

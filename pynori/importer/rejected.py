@@ -26,6 +26,7 @@ class Rejection(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     reason: str
     row: msgspec.Raw  # a string with the row as its file has it; whoever mends it may write an object instead
     table: Layout | None = None  # how to read a row of a table
+    name: str | None = None  # of the row in an object of rows by id
 
 
 @dataclass(slots=True)
@@ -37,7 +38,7 @@ class TableRow(Row):
 
 def rejection(row: Row, reason: str, table: Layout | None) -> Rejection:
     text = (row.source or row.text).decode(errors="replace")
-    return Rejection(row.line, reason, msgspec.Raw(msgspec.json.encode(text)), table)
+    return Rejection(row.line, reason, msgspec.Raw(msgspec.json.encode(text)), table, row.member_name)
 
 
 def holds_rejections(sample: str) -> bool:
@@ -49,7 +50,7 @@ def mended_rows(entry: Row) -> Iterator[Row]:
     try:
         found = msgspec.json.decode(entry.text, type=Rejection)
         if not bytes(found.row).startswith(b'"'):
-            yield Row(entry.line, bytes(found.row), entry.reason)
+            yield Row(entry.line, bytes(found.row), entry.reason, member_name=found.name)
             return
         text = msgspec.json.decode(found.row, type=str)
         if found.table and not _is_usable(found.table):
@@ -60,7 +61,7 @@ def mended_rows(entry: Row) -> Iterator[Row]:
     if UNDECODABLE in (found.reason, entry.reason) and "\ufffd" in text:
         yield TableRow(entry.line, text.encode(), UNDECODABLE, table=found.table)
     elif found.table is None:
-        yield Row(entry.line, text.encode())
+        yield Row(entry.line, text.encode(), member_name=found.name)
     else:
         records = list(read_records([text], found.table.dialect))
         check_records(records, list(found.table.columns))

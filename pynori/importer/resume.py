@@ -1,7 +1,8 @@
-"""Keeps the two files by which a later run of an import knows what this one has done. FORMAT.md describes them.
+"""Keeps the files by which a later run of an import knows what this one has done. FORMAT.md describes them.
 
-The *ledger* (`ledger.py`) prevents duplicates. The *state* only saves work: it says how many rows need not be sent
-again. It is valid only while the file, the options and the database are the same. In any doubt, all rows are sent.
+The *ledger* (`ledger.py`) prevents duplicates, and the *receipts* (`receipts.py`) tell which documents are the import's
+own. The *state* only saves work: it says how many rows need not be sent again. It is valid only while the file, the
+options and the database are the same. In any doubt, all rows are compared with the database.
 
 "Version 1" refers to state files of an earlier format, which had no ledger and can still be continued.
 """
@@ -9,17 +10,23 @@ again. It is valid only while the file, the options and the database are the sam
 from __future__ import annotations
 
 import fcntl
-from contextlib import ExitStack
+import io
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
 from itertools import islice
 from pathlib import Path
+from typing import IO
 
 import msgspec
 
+from pynori.importer.admission import EarlierRuns
 from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
+from pynori.importer.receipts import Receipts
 from pynori.importer.rows import BrokenFile
 from pynori.importer.target import DatabaseFacts, Target
 from pynori.letters import to_lower
@@ -69,14 +76,40 @@ def digest(*parts: object) -> str:
     return blake2b(ascii(parts).encode(), digest_size=8).hexdigest()
 
 
+def open_private(path: Path, mode: str) -> IO[bytes]:
+    """Open a file that only its owner can read if it is new."""
+    return open(path, mode, opener=lambda name, flags: os.open(name, flags, 0o600))
+
+
+def _record_paths(place: Place, options: ImportOptions, database_ids: list[str]) -> tuple[Path, Path]:
+    """Return the paths of the ledger and the receipts: those that exist for one of the ids, or those of the first."""
+    names = [digest(id, to_lower(options.collection or "")) for id in database_ids]
+    pairs = [(place.path(f".import-ids-{name}"), place.path(f".import-receipts-{name}")) for name in names]
+    return next((pair for pair in pairs if any(map(filesystem.exists, pair))), pairs[0])
+
+
+@contextmanager
+def earlier_runs_at(place: Place | None, options: ImportOptions, database_ids: list[str]) -> Iterator[EarlierRuns]:
+    """Read what earlier runs have left at a place, without a lock and without changing it."""
+    with ExitStack() as stack:
+        files: list[IO[bytes]] = [io.BytesIO(), io.BytesIO()]
+        if place is not None and not options.start_over:
+            for position, path in enumerate(_record_paths(place, options, database_ids)):
+                with suppress(FileNotFoundError):
+                    files[position] = stack.enter_context(path.open("rb"))
+        cover = NO_COVER if place is None else place.cover
+        ledger = stack.enter_context(closing(Ledger(files[0], cover)))
+        yield EarlierRuns(ledger, stack.enter_context(closing(Receipts(files[1], cover))))
+
+
 class Resume:
-    """The state and the ledger of one import into one database, locked against other runs."""
+    """The state, the ledger and the receipts of one import into one database, locked against other runs."""
 
     def __init__(self, place: Place, options: ImportOptions, target: Target, facts: DatabaseFacts) -> None:
         """Lock and open the ledger, and adopt an earlier run's state if it is valid. Raises: BrokenFile, OSError."""
         self._place = place
         self.cover = place.cover
-        self._collection = to_lower(options.collection or "")
+        self._options = options
         self._state_path = place.path(".import-state.json")
         self.note = ""  # for the user, about an earlier run
         self.state = State(
@@ -84,36 +117,45 @@ class Resume:
             place.file_modified_ns, version=STATE_VERSION, address=facts.address, database_id=facts.ids[0],
             options=digest(replace(options, start_over=False)), file_identity=place.file_identity,
         )  # fmt: skip
-        paths = [self._ledger_path_of(id) for id in facts.ids]
-        self._ledger_path = next((path for path in paths if filesystem.exists(path)), paths[0])
+        self._ledger_path, self._receipts_path = _record_paths(place, options, facts.ids)
         with ExitStack() as stack:
-            file = stack.enter_context(self._ledger_path.open("a+b"))
+            file = stack.enter_context(open_private(self._ledger_path, "a+b"))
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 raise BrokenFile("another process is importing the same file into this collection") from None
             if options.start_over:
                 self._state_path.unlink(missing_ok=True)
+                self._receipts_path.unlink(missing_ok=True)
                 file.truncate(0)
             sync_directory(self._ledger_path.parent)
             self.ledger = Ledger(file, place.cover)
             stack.callback(self.ledger.close)
+            self.receipts = Receipts(stack.enter_context(open_private(self._receipts_path, "a+b")), place.cover)
+            stack.callback(self.receipts.close)
             self._adopt_earlier_state(target, facts)
             self._open = stack.pop_all()
 
+    def earlier_runs(self) -> EarlierRuns:
+        return EarlierRuns(self.ledger, self.receipts, self.state.rows, self.state.rows_without_ledger)
+
     def save(self) -> None:
         temporary = self._ledger_path.with_name(self._ledger_path.name + ".new")  # the lock makes this name ours
-        temporary.write_bytes(self.cover.hide(msgspec.json.encode(self.state)))
+        with open_private(temporary, "wb") as file:
+            file.write(self.cover.hide(msgspec.json.encode(self.state)))
         temporary.replace(self._state_path)
 
     def finish(self, *, keep_ledger: bool) -> None:
         """Delete the files after a complete import. `keep_ledger` lets the user import a corrected file again."""
         self._state_path.unlink(missing_ok=True)
         if not keep_ledger:
+            self._receipts_path.unlink(missing_ok=True)
             self._ledger_path.unlink(missing_ok=True)
 
     def close(self) -> None:
         with self._open:
+            if self.receipts.is_empty:
+                self._receipts_path.unlink(missing_ok=True)
             if self.ledger.is_empty:
                 self._ledger_path.unlink(missing_ok=True)
 
@@ -122,9 +164,6 @@ class Resume:
         ranges = self.state.ranges if self.ledger.is_empty else []
         ids = (f"{prefix}{number}-{tag}" for first, last, tag in ranges for number in range(first, last + 1))
         return list(islice(ids, count))
-
-    def _ledger_path_of(self, database_id: str) -> Path:
-        return self._place.path(f".import-ids-{digest(database_id, self._collection)}")
 
     def _adopt_earlier_state(self, target: Target, facts: DatabaseFacts) -> None:
         try:
@@ -144,10 +183,11 @@ class Resume:
                 "The interrupted import of this file went into another database; this one starts at the first row."
             )
             if _agree(found, fresh, "target", "address"):  # that database was deleted
-                self._ledger_path_of(found.database_id).unlink(missing_ok=True)
+                for path in _record_paths(self._place, self._options, [found.database_id]):
+                    path.unlink(missing_ok=True)
         elif is_same_input and _agree(found, fresh, "database_id", "options"):
             is_same_file = found.version == 2 or _agree(found, fresh, "version", "file_identity")
-            if is_same_file and (not found.last_id or target.has(found.last_id)):
+            if is_same_file and (not found.last_id or target.stored([found.last_id]) != [None]):
                 self.state = found
                 found.version, found.file_identity = fresh.version, fresh.file_identity
         if self.state.rows:

@@ -25,6 +25,7 @@ class Row:
     source: bytes = field(default=b"", compare=False)  # the row as the file has it, where that is not `text`
     cells: Sequence[str] = field(default=(), compare=False, kw_only=True)  # of a row of a table
     key: str | None = field(default=None, compare=False, kw_only=True)  # of a SQL row: what follows its id's prefix
+    member_name: str | None = field(default=None, compare=False, kw_only=True)  # in an object of rows by id
 
 
 class BrokenFile(Exception):
@@ -56,19 +57,14 @@ def too_long() -> str:
 def batches(
     items: Iterable[Item], size_of: Callable[[Item], int], count_max: int, size_max: int
 ) -> Iterator[list[Item]]:
-    """The items in lists of bounded count and size. Raises: BrokenFile, after the items that precede the damage."""
+    """Yield the items in lists of bounded count and size."""
     batch: list[Item] = []
     size = 0
-    try:
-        for item in items:
-            batch.append(item)
-            size += size_of(item)
-            if len(batch) >= count_max or size >= size_max:
-                yield batch
-                batch, size = [], 0
-    except BrokenFile:
-        if batch:
+    for item in items:
+        batch.append(item)
+        size += size_of(item)
+        if len(batch) >= count_max or size >= size_max:
             yield batch
-        raise
+            batch, size = [], 0
     if batch:
         yield batch

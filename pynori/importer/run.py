@@ -1,8 +1,8 @@
-"""Runs an import: it stores the rows of a reader in a target database, one segment of rows at a time.
+"""Runs an import: it plans all rows of a reader, and then stores them in a target database, a segment at a time.
 
-For each segment, it makes the documents, gives ids to those without one, sends them, and saves the state. A row is
-*confirmed* once its segment is in the saved state. Temporary SQLite tables remember the ids, to find rows that replace
-or collide with earlier ones.
+Nothing is written until the whole input has been read and `admission.py` has found no obstacle. For each segment of the
+plan, the run then gives ids to the documents without one, sends them, and saves the state. A row is *confirmed* once
+its segment is in the saved state.
 
 A resumed run reads the file from the beginning, and does everything except send the confirmed rows again. Its counts
 and its rejected rows are therefore always those of the whole file.
@@ -12,262 +12,235 @@ from __future__ import annotations
 
 import errno
 import sqlite3
-from collections.abc import Sequence
 from contextlib import closing
-from itertools import compress
 from typing import Protocol
 
 import msgspec
 
 from pynori import limits
-from pynori.importer.documents import DocumentMaker, Rejected
-from pynori.importer.extensions import ExtensionRows, extension_kind, owner_of
-from pynori.importer.ledger import fingerprint, scratch_database
+from pynori.documents.export.versions import is_archived
+from pynori.importer.admission import Admission
+from pynori.importer.contents import content_digest, is_same_document
+from pynori.importer.extensions import ExtensionRows, owner_of
+from pynori.importer.plan import Plan, Position, Segment, Step
 from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.resume import Place, Resume
 from pynori.importer.rows import EMPTY, BrokenFile, Row, batches, excerpt
+from pynori.importer.scratch import IdSet
 from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
 
+_OVERTAKEN = "another writer has stored its document during the import"
+
+
+class NotAdmitted(BrokenFile):
+    """The rows would overwrite something. The message names the choice, and nothing was stored."""
+
 
 class Counts(msgspec.Struct, rename="pascal"):
-    """What became of the rows: `rows` is the sum of the others."""
+    """What became of the rows: `rows` is the sum of `stored`, `rejected` and `empty`."""
 
     rows: int = 0
     stored: int = 0
-    replaced: int = 0  # by a later row of the same id; these count as stored until the end
+    replaced: int = 0  # of the stored rows, those that have changed a document
+    unchanged: int = 0  # of the stored rows, those that the database had already
     rejected: int = 0
     empty: int = 0
+    left_over: int = 0  # documents of an earlier run whose rows are no longer in the file
 
 
 class Observer(Protocol):
     """Receives the events of an import, to show them to the user. An error that it raises ends the import."""
 
     def begun(self) -> None:
-        """The reader has made its last guess, and storing begins."""
+        """All rows are checked, and storing begins."""
 
     def note(self, text: str) -> None: ...
 
-    def progress(self, counts: Counts | None) -> None:
-        """Report progress. `counts` is None while the reader is still surveying the file."""
+    def progress(self, counts: Counts | None, position: Position) -> None:
+        """Report progress. `counts` is None while the rows are being checked."""
 
     def reject(self, entry: Rejection) -> None: ...
 
 
 def run_import(reader: Reader, target: Target, place: Place, observer: Observer, counts: Counts) -> None:
     """Import all rows, and keep `counts` up to date. Raises: BrokenFile, OSError, and what the target raises."""
-    before = target.facts()
+    is_encrypted = place.cover.is_encrypted or reader.source.is_encrypted
     try:
-        with closing(Resume(place, reader.options, target, before)) as resume, closing(scratch_database()) as scratch:
-            reader.survey(lambda: observer.progress(None))
+        with (
+            closing(Resume(place, reader.options, target, target.facts())) as resume,
+            closing(IdSet(place.cover)) as ids,
+            closing(Plan(is_encrypted)) as plan,
+            closing(ExtensionRows(target, is_encrypted)) as extensions,
+        ):
+            known_count = resume.ledger.unclaimed_count
+            admission = Admission(reader.options, target, resume.earlier_runs(), ids)
+            _make_plan(reader, admission, plan, observer)
             observer.begun()
-            for note in filter(None, [*reader.notes(), resume.note]):
+            for note in filter(None, [*reader.notes(), resume.note, *admission.maker.notes()]):
                 observer.note(note)
-            with closing(ExtensionRows(target, place.cover.is_encrypted)) as extensions:
-                _Run(reader, target, resume, observer, counts, scratch, extensions).store_all(before.document_count)
+            if not resume.state.rows and (reused_count := known_count - resume.ledger.unclaimed_count):
+                observer.note(
+                    f"{reused_count} rows are known from an earlier run, and keep their ids. See --start-over."
+                )
+            _count_left_over(resume, target, observer, counts)
+            resume.save()
+            run = _Run(reader, target, resume, observer, counts, ids, extensions, admission.maker.prefix)
+            for segment in plan.segments():
+                run.store(segment.steps)
+                observer.progress(counts, segment.position)
             resume.finish(keep_ledger=counts.rejected > 0)
     except sqlite3.OperationalError as error:
         raise OSError(errno.EIO, f"{error}; TMPDIR names its folder", "a temporary file") from error
 
 
-class _Document(msgspec.Struct, gc=False):
-    index: int  # of its row among all rows
-    id: str
-    body: bytes
+def _make_plan(reader: Reader, admission: Admission, plan: Plan, observer: Observer) -> None:
+    """Read and check all rows. Raises NotAdmitted if any of them meets an obstacle."""
+    reader.survey(lambda: observer.progress(None, reader.position()))
+    for rows in batches(
+        reader.rows(last=True), lambda row: len(row.text), limits.IMPORT_SEGMENT_ROWS, limits.IMPORT_SEGMENT_SIZE_BYTES
+    ):
+        plan.add(Segment(admission.plan(rows), reader.position()))
+        observer.progress(None, reader.position())
+    if refusal := admission.refusal():
+        raise NotAdmitted(f"{refusal} Nothing was stored.")
+
+
+def _count_left_over(resume: Resume, target: Target, observer: Observer, counts: Counts) -> None:
+    """Count and report the documents that an earlier run has made of rows that the file no longer has."""
+    example = ""
+    for ids in batches(resume.ledger.unclaimed_ids(), len, limits.IMPORT_SEGMENT_ROWS, limits.CHUNK_SIZE_BYTES):
+        for stored in filter(None, target.stored(ids)):
+            counts.left_over += 1
+            example = example or stored.id
+    if counts.left_over:
+        observer.note(
+            f"{counts.left_over} rows of an earlier run are changed or gone in this file. "
+            f"Their documents remain, such as {excerpt(example)}."
+        )
 
 
 class _Run:
+    """Carries out the steps of a plan."""
+
     def __init__(
-        self, reader: Reader, target: Target, resume: Resume, observer: Observer, counts: Counts,
-        scratch: sqlite3.Connection, extensions: ExtensionRows,
-    ) -> None:  # fmt: skip
+        self,
+        reader: Reader,
+        target: Target,
+        resume: Resume,
+        observer: Observer,
+        counts: Counts,
+        ids: IdSet,
+        extensions: ExtensionRows,
+        prefix: str,
+    ) -> None:
         self._reader = reader
         self._target = target
         self._resume = resume
         self._state = resume.state
-        self._confirmed_count = resume.state.rows  # rows that an earlier run has finished
         self._observer = observer
         self._counts = counts
-        self._maker = DocumentMaker(reader.options)
-        self._has_own_ids = False
-        self._scratch = scratch
+        self._ids = ids  # that the rows bring, which new ids must avoid
         self._extensions = extensions
-        self._extension_count = 0  # of the stored rows
-        self._refused_ids: set[str] = set()  # in lower case, of the documents whose last row the target has refused
-        scratch.execute("create table ids (id)")
-        scratch.execute("create table keys (id primary key) without rowid")
+        self._prefix = prefix
+        self._refused_ids: set[str] = set()  # in lower case, of the documents that were rejected
 
-    def store_all(self, documents_before: int) -> None:
-        ledger, note = self._resume.ledger, self._observer.note
-        known_count = ledger.unclaimed_count
-        self._resume.save()
-        rows = self._reader.rows(last=True)
-        for segment in batches(
-            rows, lambda row: len(row.text), limits.IMPORT_SEGMENT_ROWS, limits.IMPORT_SEGMENT_SIZE_BYTES
-        ):
-            self._store_segment(segment)
-            self._observer.progress(self._counts)
-        for text in self._maker.notes():
-            note(text)
-        if not self._confirmed_count and (reused_count := known_count - ledger.unclaimed_count):
-            note(f"{reused_count} rows are known from an earlier run, and have kept their ids. See --start-over.")
-        if ledger.unclaimed_count:
-            note(
-                f"{ledger.unclaimed_count} rows of an earlier run are changed or gone in this file. "
-                f"Their documents remain, such as {excerpt(ledger.unclaimed_example())}."
-            )
-        if self._has_own_ids:
-            self._count_replaced()
-            growth = self._target.facts().document_count - documents_before
-            if documents_before and not self._confirmed_count and growth < self._counts.stored - self._extension_count:
-                note(f"Some rows replaced existing documents. The database has grown by {growth} documents.")
-
-    def _store_segment(self, rows: Sequence[Row]) -> None:
-        """Store one segment of rows, report its rejected ones, update the counts and save the state."""
-        counts, state = self._counts, self._state
-        first_index = counts.rows
-        with_id: list[_Document] = []
-        without_id: list[_Document] = []
-        reasons: dict[int, str] = {}
-        extensions: list[tuple[int, bytes, bytes]] = []
-        make = self._maker.make
-        for index, row in enumerate(rows, first_index):
-            if kind := extension_kind(row.text):
-                extensions.append((index, kind, row.text))
-                continue
-            try:
-                id, body = make(row)
-            except Rejected as error:
-                reasons[index] = str(error)
-            else:
-                if id:
-                    with_id.append(_Document(index, id, body))
-                elif index >= state.rows_without_ledger:
-                    without_id.append(_Document(index, id, body))
-        is_keyed = bool(with_id and rows[with_id[0].index - first_index].key)
-        if is_keyed:
-            reasons |= self._collisions(with_id)
-            with_id = [document for document in with_id if document.index not in reasons]
-        # Rows with an id go first, so that new ids avoid theirs.
-        self._send(with_id)
-        self._note_refusals(with_id)
-        self._give_ids(without_id, [fingerprint(rows[stored.index - first_index]) for stored in without_id])
-        self._send(without_id)
-        reasons |= self._send_extensions(extensions)
-        reasons |= {
-            index: reason for index, reason in state.refused.items() if first_index <= index < first_index + len(rows)
-        }
-        if with_id:
-            self._has_own_ids = True
-        if with_id and not is_keyed:
-            self._remember([stored.id for stored in with_id if stored.index not in reasons])
-        for index, reason in sorted(reasons.items()):
-            if reason == EMPTY:
-                counts.empty += 1
-            else:
-                counts.rejected += 1
-                row = rows[index - first_index]
-                self._observer.reject(rejection(row, reason, self._reader.layout_of(row)))
-        counts.rows += len(rows)
-        counts.stored += len(rows) - len(reasons)
+    def store(self, steps: list[Step]) -> None:
+        """Store one segment, report its rejected rows, update the counts and save the state."""
+        state, counts = self._state, self._counts
+        writes = [step for step in steps if step.is_write]
+        if writes:
+            self._give_ids([step for step in writes if not step.id])
+            self._resume.receipts.announce([content_digest(step.body) for step in writes], [step.id for step in writes])
+            self._send(writes)
+            self._resume.receipts.confirm([step.id for step in writes if step.index in state.refused])
+        for step in steps:
+            step.reason = step.reason or state.refused.get(step.index, "")
+        self._refused_ids.update(lower(step.id) for step in steps if step.reason and step.id)
+        self._send_extensions([step for step in steps if step.extension and not step.reason])
+        for step in steps:
+            self._count(step)
         if counts.rows > state.rows:
             state.rows, state.stored, state.rejected, state.ranges = counts.rows, counts.stored, counts.rejected, []
             self._resume.save()
 
-    def _give_ids(self, documents: list[_Document], marks: list[bytes]) -> None:
-        """Give each document the id that an earlier run recorded for its fingerprint in `marks`, or else a new one."""
-        ledger = self._resume.ledger
-        if ledger.unclaimed_count or self._confirmed_count:
-            for document, mark in zip(documents, marks, strict=True):
-                document.id = ledger.claim(mark)
-            is_new = [not unsent.id and unsent.index >= self._confirmed_count for unsent in documents]
-            documents, marks = list(compress(documents, is_new)), list(compress(marks, is_new))
-        if documents:
-            ids = self._resume.reserved_ids(self._maker.prefix, len(documents))
-            ids += self._target.new_ids(self._maker.prefix, len(documents) - len(ids))
-            ledger.append(marks, ids)
-            for document, id in zip(documents, ids, strict=True):
-                document.id = id
+    def _count(self, step: Step) -> None:
+        counts = self._counts
+        counts.rows += 1
+        if step.reason == EMPTY:
+            counts.empty += 1
+        elif step.reason:
+            counts.rejected += 1
+            row = Row(step.line, step.source, member_name=step.member_name)
+            self._observer.reject(rejection(row, step.reason, step.table or self._reader.layout))
+        else:
+            counts.stored += 1
+            if step.is_done:
+                counts.unchanged += 1
+            elif step.expected != "":
+                counts.replaced += 1
 
-    def _send(self, documents: list[_Document]) -> None:
-        """Store the unconfirmed documents. If the target refuses them, bisect to find the faulty ones."""
-        documents = [document for document in documents if document.index >= self._confirmed_count]
-        if not documents:
+    def _give_ids(self, steps: list[Step]) -> None:
+        """Give new ids to documents, and record them in the ledger."""
+        if not steps:
+            return
+        ids = self._resume.reserved_ids(self._prefix, len(steps))
+        while len(ids) < len(steps):
+            ids += self._ids.others(self._target.new_ids(self._prefix, len(steps) - len(ids)))
+        self._resume.ledger.append([step.mark for step in steps], ids)
+        for step, id in zip(steps, ids, strict=True):
+            step.id = id
+
+    def _send(self, steps: list[Step]) -> None:
+        """Store documents. If the target refuses them, bisect to find the faulty ones."""
+        if not steps:
             return
         try:
-            self._target.store([(document.id, document.body) for document in documents])
+            self._target.store([(step.id, step.body, step.expected) for step in steps])
         except Refused as error:
             reason = str(error)
         else:
-            self._state.last_id = documents[-1].id
+            self._state.last_id = steps[-1].id
             return
-        if len(documents) > 1:
-            self._send(documents[: len(documents) // 2])
-            self._send(documents[len(documents) // 2 :])
-        elif len(self._state.refused) < limits.IMPORT_REFUSED_MAX:
-            self._state.refused[documents[0].index] = reason
+        unsent = self._still_unsent(steps)
+        if len(steps) == len(unsent) == 1:
+            self._refuse(steps[0], reason)
         else:
+            self._send(unsent[: len(unsent) // 2])
+            self._send(unsent[len(unsent) // 2 :])
+
+    def _still_unsent(self, steps: list[Step]) -> list[Step]:
+        """After a refusal, leave out the documents that were stored before it, and reject those that were overtaken."""
+        unsent = []
+        for step, stored in zip(steps, self._target.stored([step.id for step in steps]), strict=True):
+            if step.expected in (None, "" if stored is None else stored.change_vector):
+                unsent.append(step)
+            elif (
+                stored is None
+                or not stored.json
+                or stored.id != step.id
+                or not is_same_document(stored.json, step.body)
+            ):
+                self._refuse(step, _OVERTAKEN)
+            elif is_archived(step.body) and not is_archived(stored.json):
+                step.expected = stored.change_vector
+                unsent.append(step)
+        return unsent
+
+    def _refuse(self, step: Step, reason: str) -> None:
+        if len(self._state.refused) >= limits.IMPORT_REFUSED_MAX:
             raise BrokenFile(f"the server rejected more than IMPORT_REFUSED_MAX rows, the last one because: {reason}")
+        self._state.refused[step.index] = reason
 
-    def _note_refusals(self, documents: list[_Document]) -> None:
-        """Update `_refused_ids`, also for rows that an earlier run has sent."""
-        for document in documents:
-            if document.index in self._state.refused:
-                self._refused_ids.add(lower(document.id))
-            elif self._refused_ids:
-                self._refused_ids.discard(lower(document.id))
-
-    def _send_extensions(self, rows: list[tuple[int, bytes, bytes]]) -> dict[int, str]:
-        """Store rows of extensions, given as (index, kind, text). Return the reasons for rejections by index."""
-        options = self._reader.options
-        if options.new_ids or options.id_field is not None:
-            return {index: "it refers to a document by id, but this import assigns new ids" for index, *_ in rows}
-        # The extensions of a rejected document must not reach a stored document of the same id.
-        refused = {
-            index: "its document was rejected"
-            for index, _, text in rows
-            if self._refused_ids and lower(owner_of(text)) in self._refused_ids
-        }
-        refused |= self._extensions.send([row for row in rows if row[0] not in refused])
-        self._extension_count += len(rows) - len(refused)
-        return refused
-
-    def _collisions(self, documents: list[_Document]) -> dict[int, str]:
-        """Return the reasons for rejecting the rows whose primary keys give the id of an earlier row."""
-        keys = self._scratch_keys([document.id for document in documents])
-        listed = [msgspec.json.encode(keys).decode()]
-        taken = {key for (key,) in self._scratch.execute("select value from json_each(?) where value in keys", listed)}
-        self._scratch.execute("insert or ignore into keys select value from json_each(?)", listed)
-        reasons = {}
-        for document, key in zip(documents, keys, strict=True):
-            if key in taken:
-                reasons[document.index] = (
-                    f"an earlier row has the id {excerpt(document.id)} too, and ids are case-insensitive. "
-                    "Use --id-field or --new-ids."
-                )
-            taken.add(key)
-        return reasons
-
-    def _scratch_keys(self, ids: list[str]) -> list[str]:
-        cover, ids = self._resume.cover, [lower(id) for id in ids]
-        return [cover.hide(id.encode()).decode() for id in ids] if cover.is_encrypted else ids
-
-    def _remember(self, ids: list[str]) -> None:
-        keys = msgspec.json.encode(self._scratch_keys(ids)).decode()
-        self._scratch.execute("insert into ids select value from json_each(?)", [keys])
-
-    def _count_replaced(self) -> None:
-        """Find the ids that several rows had, and count all but one row of each as replaced instead of stored."""
-        for ids in self._resume.ledger.ids():  # a late row may bring the id that an early one has got
-            self._remember(ids)
-        query = "select sum(n - 1), min(id) from (select id, count(*) as n from ids group by id having n > 1)"
-        count, example = self._scratch.execute(query).fetchone()
-        if count:
-            example = self._resume.cover.show(example.encode()).decode()
-            self._counts.replaced = count
-            self._counts.stored -= count
-            self._observer.note(
-                f"{count} rows have replaced earlier rows of the same id, such as {excerpt(example)}. "
-                "Ids are case-insensitive."
-            )
+    def _send_extensions(self, steps: list[Step]) -> None:
+        """Store rows of extensions, and give the rejected ones their reasons."""
+        for step in steps:
+            # The extensions of a rejected document must not reach a stored document of the same id.
+            if self._refused_ids and lower(owner_of(step.source)) in self._refused_ids:
+                step.reason = "its document was rejected"
+        refused = self._extensions.send(
+            [(step.index, step.extension, step.source) for step in steps if not step.reason]
+        )
+        for step in steps:
+            step.reason = refused.get(step.index, step.reason)

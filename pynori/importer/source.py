@@ -1,7 +1,7 @@
 """Provides the decompressed bytes of an import's file or pipe, from the beginning, as often as a reader needs them.
 
 A pipe cannot seek, so what has been read from it is kept in a temporary file. The last pass adds nothing to that file.
-JSON needs only one full pass, and therefore streams through without being copied.
+JSON needs only one full pass, and is therefore not copied here.
 """
 
 from __future__ import annotations
@@ -55,6 +55,7 @@ class Source:
 
     def __init__(self, file: IO[bytes], name: str = "", *, encrypted: bool = False) -> None:
         self.suffix = PurePath(re.sub(r"\.(gz|zstd?|bz2|xz)$", "", to_lower(name))).suffix
+        self.is_encrypted = encrypted  # whether temporary files with its content have to be
         is_whole = file.seekable() and file.tell() == 0
         self._pipe = None if is_whole else file
         self._kept = file if is_whole else temporary_file(limits.IMPORT_SEGMENT_SIZE_BYTES, encrypted=encrypted)

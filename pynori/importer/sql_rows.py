@@ -21,7 +21,8 @@ from pynori.importer.tables.values import Spelling, parser_of
 SQLITE_MAGIC = b"SQLite format 3\x00"
 # Those of the importer's options that apply.
 SQL_OPTIONS = (
-    "collection", "id-field", "new-ids", "columns", "text", "type", "decimal", "date-format", "null", "start-over",
+    "collection", "id-field", "new-ids", "replace", "merge", "columns", "text", "type", "decimal", "date-format",
+    "null", "start-over",
 )  # fmt: skip
 _TABLES_SHOWN_MAX = 30
 

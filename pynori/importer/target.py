@@ -40,18 +40,35 @@ class DatabaseFacts:
         return [self.id, *re.findall(r"\b[A-Z]+:\d+-([^,\s]+)", self.change_vector)]
 
 
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """A document of the database."""
+
+    id: str  # as it is spelt there
+    json: bytes | None = None  # None: it has several versions in conflict
+    change_vector: str | None = None
+    collection: str = ""
+
+
+Write = tuple[str, bytes, str | None]  # id, body and the expected change vector: "" for no document, None for any
+
+
 class Target(Protocol):
     """A database. An error other than Refused ends the import, and reaches its caller."""
 
     def facts(self) -> DatabaseFacts: ...
 
-    def has(self, id: str) -> bool: ...
+    def stored(self, ids: Sequence[str]) -> list[Stored | None]:
+        """Return the document of each id, or None where there is none."""
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         """Ids that no document has, and that nobody else gets."""
 
-    def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
-        """Store (id, body) in order. Raises: Refused; some of the first ones may be stored then."""
+    def store(self, documents: Sequence[Write]) -> None:
+        """Store documents in order. Raises: Refused; some of the first ones may be stored then."""
+
+    def differing_extensions(self, lines: list[bytes]) -> list[int]:
+        """Return the positions of those lines of an export that would overwrite another value."""
 
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         """Store lines of an export that are no documents. Returns why some are refused, by their position."""

@@ -52,6 +52,8 @@ class Recorder:
                     recorder.last_hilo += 4
                     range = {"Low": low, "High": low + 3, "LastSize": 4, "ServerTag": "A", "LastRangeAt": "x"}
                     self.answer(200, {"Prefix": "people/", **range})
+                elif path.endswith("/collections/stats"):
+                    self.answer(200, {"Collections": {"People": 2, "Xs": 1}})
                 elif path.endswith("/stats"):
                     self.answer(200, {"CountOfDocumentsConflicts": recorder.conflicts})
                 elif path.endswith("/operations/state"):
@@ -61,6 +63,9 @@ class Recorder:
 
             def do_POST(self) -> None:
                 commands = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                if self.path.endswith("/docs"):
+                    self.answer(200, {"Results": [recorder.loaded(id) for id in commands["Ids"]]})
+                    return
                 recorder.segments += 1
                 if any(command["Id"] in recorder.refused_ids for command in commands):
                     self.answer(500, {"Type": "X", "Message": "aborted"})
@@ -80,6 +85,10 @@ class Recorder:
 
         self.http = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.http.server_address[1]}"
+
+    def loaded(self, id: str) -> Any:
+        document = self.documents.get(id)
+        return document and document | {"@metadata": document["@metadata"] | {"@id": id, "@change-vector": "A:1-x"}}
 
 
 @pytest.fixture
@@ -111,7 +120,7 @@ def test_rows_become_documents(recorder: Recorder, tmp_path: Path) -> None:
         ).exit_code
         == 0
     )
-    assert set(recorder.documents) == {"people/a", "people/7", "boss/1"}
+    assert set(recorder.documents) == {"people/a", "people/7", "people/boss/1"}
     assert recorder.documents["people/a"] == {"email": "a", "n": 1.10, "@metadata": {"@collection": "People"}}
     recorder.documents.clear()
     file = write_lines(tmp_path / "b.jsonl", [f'{{"n":{number}}}' for number in range(10)])
@@ -214,7 +223,7 @@ def test_a_server_that_refuses_everything_ends_the_import(
 
 
 def test_errors_have_their_codes(recorder: Recorder, tmp_path: Path) -> None:
-    """No server: 3. No such database: 5. A file that breaks off: 1, with what came before it stored."""
+    """No server: 3. No such database: 5. A file that breaks off: 1, and nothing is stored."""
     file = write_lines(tmp_path / "a.jsonl", ['{"n":1}'])
     words = ["import", str(file), "--collection", "People", "--id-field", "n"]
     with socket.socket() as free:
@@ -228,7 +237,7 @@ def test_errors_have_their_codes(recorder: Recorder, tmp_path: Path) -> None:
     broken.write_text('[{"n":1},\n{"n":')
     words[1] = str(broken)
     result = run(recorder, *words, "--database", "shop")
-    assert result.exit_code == 1 and "line 2" in result.output and set(recorder.documents) == {"people/1"}
+    assert result.exit_code == 1 and "line 2" in result.output and not recorder.documents
 
 
 def test_export_warns_of_conflicts(recorder: Recorder) -> None:

@@ -17,7 +17,7 @@ FILES = {
 def test_encodings_comments_and_line_ends(tmp_path: Path, name: str) -> None:
     """They make no difference. A code page, which could misspell a path, is refused with its line."""
     file = tmp_path / name
-    for encoding, newline in (("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\n")):
+    for encoding, newline in (("utf-8", "\r"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-32", "\n")):
         file.write_text(FILES[name], encoding=encoding, newline=newline)
         settings = load(["--settings", str(file)], {}).settings
         assert (settings.data_dir, settings.log_level) == (Path("/a/Köln,}"), "warn")

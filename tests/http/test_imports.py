@@ -32,7 +32,8 @@ def test_preview_import_and_mended_file(open_api, run) -> None:
             assert (done["Stored"], done["RejectedRows"], await count(api)) == (3, [], 3)
             workbook = (Path(__file__).parents[1] / "importer/saved/libreoffice.xlsx").read_bytes()
             await api.json("PUT", "/databases/db/docs?id=rows/2", {"@metadata": {"@collection": "Others"}}, 201)
-            done = await api.json("POST", IMPORT + "&id-field=id", workbook)
+            assert "another collection" in (await api.json("POST", IMPORT + "&id-field=id", workbook, 400))["Message"]
+            done = await api.json("POST", IMPORT + "&id-field=id&replace", workbook)
             assert done["Stored"] == 2 and "Others" in done["RejectedRows"][0]["reason"]
 
     run(main())
@@ -52,7 +53,7 @@ def test_progress_is_told_on_the_event_loop(open_api, run, monkeypatch: pytest.M
 
 
 def test_wrong_requests_say_why(open_api, run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each gets 400, and damage tells what is stored."""
+    """Each gets 400, and stores nothing."""
     monkeypatch.setattr(limits, "IMPORT_SPOOL_SIZE_BYTES_MAX", 100)
 
     async def main() -> None:
@@ -62,17 +63,17 @@ def test_wrong_requests_say_why(open_api, run, monkeypatch: pytest.MonkeyPatch) 
                 ("&decimal=x", b"{}", {}, "--decimal"),
                 ("", b"--x", {"content_type": "multipart/form-data"}, "not a form"),
                 ("", b"a\n" * 100, {}, "IMPORT_SPOOL_SIZE_BYTES_MAX"),
-                ("", b'[{"n":1},{', {}, "1 documents are stored"),
+                ("", b'[{"n":1},{', {}, "line 1"),
             ):
                 assert words in (await api.json("POST", IMPORT + query, body, 400, **fields))["Message"]
-            assert await count(api) == 1
+            assert await count(api) == 0
 
     run(main())
 
 
 @pytest.mark.parametrize("ending", ["kill", "disconnect", "stop"])
 def test_an_upload_that_never_ends(open_api, run, monkeypatch: pytest.MonkeyPatch, ending: str) -> None:
-    """It stores rows while they arrive, keeps a twin out, can be ended, and is continued by the next request."""
+    """It stores nothing, keeps a twin out, can be ended, and does not hinder the next request."""
     monkeypatch.setattr(limits, "IMPORT_SAMPLE_SIZE_BYTES", 100)
     monkeypatch.setattr(limits, "IMPORT_SEGMENT_ROWS", 100)
     lines = b"".join(b'{"n":%d,"v":"%b"}\n' % (n, b"x" * 300) for n in range(1_000))
@@ -84,8 +85,9 @@ def test_an_upload_that_never_ends(open_api, run, monkeypatch: pytest.MonkeyPatc
                 f"POST {IMPORT}&operation-id=7 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(lines) + 1}\r\n\r\n"
             )
             writer.write(head.encode() + lines)
-            while not await count(api):
+            while b"Checking" not in (await api.call("GET", "/databases/db/operations/state?id=7")).body:
                 await asyncio.sleep(0.01)
+            assert await count(api) == 0
             assert "is importing the same file" in (await api.json("POST", IMPORT, lines[:1_000], 400))["Message"]
             if ending == "kill":
                 await api.call("POST", "/databases/db/operations/kill?id=7")

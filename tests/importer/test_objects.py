@@ -1,6 +1,7 @@
 """JSON: objects around the rows, MongoDB's wrappers, and damage."""
 
 import json
+import re
 
 import pytest
 
@@ -27,11 +28,46 @@ def test_unknown_envelopes() -> None:
     text = json.dumps(whole, indent=1)
     with pytest.raises(BrokenFile, match=r"--rows-at 'data\.items'"):
         read(text)
-    assert read(text, rows_at="data.items").documents == [{"n": 1}] == read(text, form="json").documents
+    assert read(text, rows_at="data.items").documents == [{"n": 1}]
     assert read(text, rows_at=".").documents == [whole] and read(text + text).documents == [whole, whole]
-    assert "--rows-at" in read(json.dumps(whole)).notes
+    for options in ({}, {"form": "json"}):
+        with pytest.raises(BrokenFile, match="--rows-at"):
+            read(json.dumps(whole), **options)
+    assert read(json.dumps(whole), "one.jsonl").documents == [whole]
     with pytest.raises(BrokenFile, match="no member 'rows'"):
         read(text, rows_at="rows")
+
+
+@pytest.mark.parametrize("indent", [None, 1])
+@pytest.mark.parametrize(("outer", "path"), [(None, "*"), ("_default", "_default")])
+def test_an_object_of_rows_by_id(outer: str | None, path: str, indent: int | None) -> None:
+    """It does not become one document, and the advice leads to its rows, which get its keys as their ids."""
+    rows = {"a": {"n": 1, "steps": [{"s": 1}]}, "2024/01": {"n": 2}}
+    text = json.dumps({outer: rows} if outer else rows, indent=indent)
+    with pytest.raises(BrokenFile, match=re.escape(f"--rows-at '{path}'")):
+        read(text, "rows.json")
+    result = read(text, rows_at=path)
+    assert (result.ids, result.documents) == (["rows/a", "rows/2024/01"], list(rows.values()))
+    assert read(text, rows_at=path, id_field="n").ids == ["rows/1", "rows/2"]
+    assert read(text, rows_at=path, new_ids=True).ids == ["", ""]
+
+
+def test_an_id_from_a_field_has_the_prefix_once_and_may_be_nested() -> None:
+    assert read('{"_id":"2024/01"}\n{"_id":"rows/7"}\n{"_id":"rows"}').ids == ["rows/2024/01", "rows/7", "rows/rows"]
+    result = read('{"Item":{"id":{"S":"bar"}}}\n{"Item.id.S":"flat"}\n{"Item":1}', id_field="Item.id.S")
+    assert result.ids == ["rows/bar", "rows/flat"] and "no field" in result.rejected[3]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"Stats":{"IsStale":false}}\n{"Item":{"n":1}}\n{"Error":"too far"}\n',
+        '{"Results":[{"n":1,"@metadata":{}}],"Error":"too far"}',
+    ],
+)
+def test_a_stream_that_ends_with_an_error_is_not_imported(text: str) -> None:
+    with pytest.raises(BrokenFile, match=r"incomplete.*too far"):
+        read(text)
 
 
 def test_extended_json() -> None:

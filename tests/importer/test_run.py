@@ -124,7 +124,7 @@ def test_another_file_of_the_same_size_and_time(shop: Shop) -> None:
     shop.interrupt()
     shop.write(8, 9, *range(3, 8))
     os.utime(shop.file, ns=(0, 0))
-    shop.run()
+    assert "2 rows of an earlier run are changed or gone" in shop.run(code=8)
     assert shop.numbers() == list(range(1, 10))
 
 
@@ -142,7 +142,8 @@ def test_similar_rows_of_another_file_replace_nothing(shop: Shop, first: str, se
     shop.file.write_text(first)
     shop.run("--text", code=8)
     shop.file.write_text(second)
-    assert "1 rows are known" in shop.run("--text") and len(set(shop.numbers())) == len(shop.numbers()) == 3
+    assert "1 rows are known" in shop.run("--text", code=8)
+    assert len(set(shop.numbers())) == len(shop.numbers()) == 3
 
 
 def test_other_options_keep_the_ids(shop: Shop) -> None:
@@ -163,18 +164,17 @@ def test_another_database_in_between(shop: Shop) -> None:
     assert shop.numbers() == list(range(8))
 
 
-@pytest.mark.parametrize(
-    ("broken", "code", "mended"),
-    [
-        ('[{"n":1},{"n":2} {"n":3}]', 1, '[{"n": 1}, {"n": 2}, {"n": 3}]'),
-        ("n,v\n1,a\n2\n3,c\n", 8, 'n;v\n1;"a"\n2;"b"\n3;"c"\n'),
-    ],
-)
-def test_a_mended_file_doubles_nothing(shop: Shop, broken: str, code: int, mended: str) -> None:
+def test_a_damaged_file_stores_nothing(shop: Shop) -> None:
+    shop.file.write_text('[{"n":1},{"n":2},{"n":3},{"n":4} {"n":5}]')
+    shop.run(code=1)
+    assert not shop.documents() and list(shop.file.parent.iterdir()) == [shop.file]
+
+
+def test_a_mended_file_doubles_nothing(shop: Shop) -> None:
     """This holds until the file has gone in whole. From then on, an import adds its rows again."""
-    shop.file.write_text(broken)
-    shop.run(code=code)
-    shop.file.write_text(mended)
+    shop.file.write_text("n,v\n1,a\n2\n3,c\n")
+    shop.run(code=8)
+    shop.file.write_text('n;v\n1;"a"\n2;"b"\n3;"c"\n')
     assert "2 rows are known" in shop.run() and shop.numbers() == [1, 2, 3]
     shop.run()
     assert shop.numbers() == [1, 1, 2, 2, 3, 3]
@@ -188,6 +188,17 @@ def test_changed_rows_and_starting_over(shop: Shop) -> None:
     assert "remain, such as 'rows/2-A'" in shop.run(code=8)
     shop.run("--start-over", code=8)
     assert shop.numbers() == [1, 1, 2, 3, 3]
+
+
+def test_the_receipts_of_a_run_are_read(shop: Shop) -> None:
+    """The document of row 1 is the import's own, so a corrected row may replace it."""
+    shop.file.write_text('{"id":1,"n":2}\n')
+    bulk_insert(shop.client, "shop", [("rows/1", b'{"id":1,"n":1,"@metadata":{"@collection":"Rows"}}')])
+    shop.run("--id-field", "id", code=1)
+    name = digest(shop.client.get_json("/databases/shop/stats")["DatabaseId"], "rows")
+    Path(f"{shop.file}.import-receipts-{name}").write_text('[[10066140191470552244],["rows/1"]]\n[[],[]]\n')
+    shop.run("--id-field", "id")
+    assert shop.numbers() == [2]
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
@@ -216,11 +227,11 @@ def test_the_files_of_each_version_are_continued(shop: Shop, version: int) -> No
 
 
 def test_counts_say_what_happened(shop: Shop) -> None:
-    """Rows of one id are counted across segments and letter cases. Replacing older documents is told too."""
-    shop.file.write_text("id,n\nÄ,1\nb,2\n,\nc,3\nä,4\nb,5\n", encoding="utf-8")
-    counts = "3 documents stored, 0 rows rejected, 2 rows replaced by later ones, 1 empty rows skipped"
-    assert counts in shop.run("--id-field", "id") and shop.numbers() == [3, 4, 5]
-    assert "grown by 0 documents" in shop.run("--id-field", "id")
+    shop.file.write_text("id,n\na,1\nb,2\n,\nc,3\n")
+    assert "3 documents stored, 0 rows rejected, 1 empty rows skipped" in shop.run("--id-field", "id")
+    shop.file.write_text("id,n\na,1\nb,5\nd,6\n")
+    counts = "3 documents stored, 0 rows rejected, 1 documents were there already, 1 documents replaced"
+    assert counts in shop.run("--id-field", "id", "--replace")
 
 
 def test_rejected_rows_come_in_once_mended(shop: Shop) -> None:

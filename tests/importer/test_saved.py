@@ -33,16 +33,16 @@ TABLE = [
 ]
 DOCUMENTS = [dict(zip(NAMES, row, strict=True)) for row in TABLE]
 EXPLAINED = {
+    "libreoffice.csv": "--encoding",
     "libreoffice.ods": "OpenDocument",
     "libreoffice.xls": "save it as .xlsx",
     "pandas-columns.json": "orient='records'",
-    "pandas-german.csv": "--decimal comma",
+    "pandas-german.csv": "--encoding",
     "pandas-index.json": "orient='records'",
     "pandas-split.json": "orient='records'",
     "pandas-values.json": "the row is an array",
-    "polars.parquet": "Parquet",
-    "psql-aligned.txt": "Line 5 looks wrapped",
-    "psql-text.txt": "Line 4 has a backslash",
+    "psql-aligned.txt": "line 5 looks wrapped",
+    "psql-text.txt": "line 4 has a backslash",
 }
 
 
@@ -67,22 +67,28 @@ def test_other_files_are_explained(name: str) -> None:
     assert EXPLAINED[name] in said
 
 
+def test_files_in_a_code_page_are_read_once_it_is_named() -> None:
+    assert read(SAVED["libreoffice.csv"], encoding="cp1252").documents == DOCUMENTS
+    assert "--decimal comma" in read(SAVED["pandas-german.csv"], encoding="cp1252").notes
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32", "cp1252"])
 def test_every_way_to_write_the_table(encoding: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Separator, line end, quotes, titles, empty rows and the size of the pieces make no difference."""
     monkeypatch.setattr(limits, "IMPORT_PIECE_SIZE_BYTES", 7)
     titles = ([], [["Members"]], [["Members, 2024"], []], [["Members", *[""] * 6], ["By", "Ada", *[""] * 5]])
+    named = {"encoding": encoding} if encoding in ("utf-16-be", "cp1252") else {}  # These write no byte order mark.
     quotings = (csv.QUOTE_MINIMAL, csv.QUOTE_ALL)
     for separator, end, quoting, title in itertools.product(",;\t|", ("\n", "\r\n"), quotings, titles):
         text = io.StringIO()
         writer = csv.writer(text, delimiter=separator, lineterminator=end, quoting=quoting)
         writer.writerows([*title, NAMES, TABLE[0], [], *TABLE[1:], [""] * 7])
-        result = read(text.getvalue().encode(encoding))
+        result = read(text.getvalue().encode(encoding), **named)
         assert (result.documents, result.rejected) == (DOCUMENTS, {}), text.getvalue()
     for indent, between in itertools.product((None, 2), ("", "\n", "\r\n", "\r", ",\n")):
         objects = [json.dumps(each, ensure_ascii=False, indent=indent) for each in DOCUMENTS]
         for parts in (objects, [f"[{each}]" for each in objects]):
-            result = read(between.join(parts).encode(encoding))
+            result = read(between.join(parts).encode(encoding), **named)
             assert (result.documents, result.rejected) == (DOCUMENTS, {})
 
 
@@ -109,23 +115,36 @@ def test_the_window_of_a_compressed_file_is_bounded(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.parametrize(
     ("encoding", "name"),
-    [("cp1251", "Иванов"), ("cp1250", "Łukasz"), ("mac-roman", "Müller"), ("cp850", "Köln"), ("gbk", "王小明"),
-     ("shift-jis", "たなか"), ("shift-jis", "山田太郎"), ("euc-kr", "김민준")],
+    [("cp1251", "Иванов"), ("cp1250", "Dvořák"), ("cp1252", "Müller"), ("mac-roman", "Müller"), ("cp850", "Köln"),
+     ("gbk", "王小明"), ("shift-jis", "たなか"), ("shift-jis", "山田太郎"), ("euc-kr", "김민준")],
 )  # fmt: skip
 def test_other_code_pages_get_a_question(encoding: str, name: str) -> None:
-    """They are not read as Windows-1252."""
+    """No encoding is guessed."""
     content = f"n,name\n1,{name}\n".encode(encoding)
     with pytest.raises(BrokenFile, match=r"line 2 .* --encoding"):
         read(content)
     assert read(content, encoding=encoding).documents == [{"n": 1, "name": name}]
 
 
-def test_late_and_single_bytes_of_another_encoding(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first accent decides, however late it comes. One bad byte among UTF-8 costs one row."""
+@pytest.mark.parametrize("frame", [b"n,name\n%b2,Jos\xe9\n", b'{"n":0}\n%b{"name":"Jos\xe9"}'])
+def test_a_late_byte_of_another_encoding_names_its_line(frame: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "IMPORT_SAMPLE_SIZE_BYTES", 100)
-    assert read(b"n,name\n" + b"1,a\n" * 600 + b"2,Jos\xe9").documents[-1] == {"n": 2, "name": "José"}
-    result = read("n,name\n1,Zoë\n".encode() + b"2,Jos\xe9\n")
-    assert result.documents == [{"n": 1, "name": "Zoë"}] and "--encoding" in result.rejected[3]
+    monkeypatch.setattr(limits, "IMPORT_PIECE_SIZE_BYTES", 50)
+    content = frame % ((b"1,a\n" if frame.startswith(b"n") else b'{"n":1}\n') * 600)
+    with pytest.raises(BrokenFile, match=r"line 602 is not UTF-8.* --encoding"):
+        read(content)
+    assert read(content, encoding="cp1252").documents[-1]["name"] == "José"
+
+
+@pytest.mark.parametrize("form", [None, "csv", "jsonl"])
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf_16_without_a_mark_gets_a_question(encoding: str, form: str | None) -> None:
+    with pytest.raises(BrokenFile, match="--encoding"):
+        read("n,name\n1,Ada\n".encode(encoding), form=form)
+
+
+def test_a_byte_order_mark_wins_over_the_option() -> None:
+    assert read("n,name\n1,Zoë\n".encode("utf-8-sig"), encoding="cp1252").documents == [{"n": 1, "name": "Zoë"}]
 
 
 @pytest.mark.parametrize(

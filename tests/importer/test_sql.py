@@ -128,11 +128,11 @@ def test_keys_that_give_one_id_are_rejected(run, tmp_path, monkeypatch):
         connection.executescript("""
             create table t (id primary key, n);
             insert into t values ('dQw4', 1), ('DqW4', 2), (1, 3), (x'000001', 4), ('1', 5), (x'00001b', 6)""")
-    assert "3 rows have the id of an earlier row, and will be rejected" in run(source, "--dry-run")
+    assert "6 rows, 3 will be rejected" in run(source, "--dry-run")
     output = run(source, code=8)
     assert "3 documents stored, 3 rows rejected" in output and "an earlier row has the id 't/DqW4' too" in output
     assert [run.stored(id)["n"] for id in ("t/dqw4", "t/1", "t/AAAB")] == [1, 3, 4]
-    assert "3 rows replaced" in run(source, "--id-field", "id", code=8)
+    assert "3 rows would get the id of an earlier row" in run(source, "--id-field", "id", "--replace", code=1)
 
 
 def test_mariadb_keeps_digits_and_invisible_columns(run, mariadb):
@@ -142,10 +142,10 @@ def test_mariadb_keeps_digits_and_invisible_columns(run, mariadb):
     run(mariadb.url)
     assert run.stored("t/1") == {"f": 1234567, "id": 1, "note": 7}
     assert [run.stored(f"t/{n}")["f"] for n in (2, 3, 4, 5)] == [10999.99, 151.20929, 3.4028235e38, None]
-    for ending, last in (("order by f desc -- all", 151.20929), ("order by f desc limit 2", 1234567)):
-        query = f"select f, 1 as k from t where f > 0 {ending}"
-        run(mariadb.url, "--query", query, "--collection", "Q", "--id-field", "k", code=8)
-        assert run.stored("q/1")["f"] == last
+    for ending, id, value in (("order by f desc -- all", 3, 151.20929), ("order by f desc limit 2", 1, 1234567)):
+        query = f"select f, id from t where f > 0 {ending}"
+        run(mariadb.url, "--query", query, "--collection", f"Q{id}", "--id-field", "id")
+        assert run.stored(f"q{id}/{id}")["f"] == value
 
 
 def test_a_query_of_mariadb_that_cannot_keep_digits_is_imported_and_says_so(run, mariadb):

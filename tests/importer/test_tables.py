@@ -33,7 +33,7 @@ AB = [{"a": 1, "b": "x"}]
         ('a,b\n1, "x, y" \n', [{"a": 1, "b": "x, y"}]),
         ('a,b\n5" disk,"Big" Jim\n', [{"a": '5" disk', "b": '"Big" Jim'}]),
         ('a,"b\r\n(c, d)"\r\n1,x\r\n', [{"a": 1, "b\n(c, d)": "x"}]),
-        (",a,a ,a_2,%s\n0,w,x,y,z\n", [{"column1": 0, "a": "w", "a_3": "x", "a_2": "y", "%s": "z"}]),
+        (",a,a ,a_2,%s\n0,w,x,y,1\n", [{"column1": 0, "a": "w", "a_3": "x", "a_2": "y", "%s": 1}]),
         ("land,2020,2021\nCH,5,6\n", [{"land": "CH", "2020": 5, "2021": 6}]),
         ("tags\na;b\nc\n", [{"tags": "a;b"}, {"tags": "c"}]),
         ("a;b\n1.234;1.5\n", [{"a": 1.234, "b": 1.5}]),
@@ -49,7 +49,10 @@ def test_read_as_a_person_would(text: str, documents: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("text", "question", "answer", "first"),
     [
-        ("a,b;c\nx,y;z\n", "line 1 .* --separator", {"separator": ";"}, {"a,b": "x,y", "c": "z"}),
+        ("a,b;c\nx,y;1\n", "line 1 .* --separator", {"separator": ";"}, {"a,b": "x,y", "c": 1}),
+        ("id name\n1 Ada\n", "all contain ' '.* --separator", {"separator": " "}, {"id": 1, "name": "Ada"}),
+        ('a,b\n1,"open\n2,x\n3,5"\n', "line 2 .* look like rows", {"quote": ""}, {"a": 1, "b": '"open'}),
+        ("a\tb\n1\tC:\\new\n", "line 2 has a backslash", {"form": "csv"}, {"a": 1, "b": "C:\\new"}),
         ("1,x\n2,y\n", "line 1, .* looks like data", {"heading_line": 0, "names": ("a", "b")}, AB[0]),
         ("List\na,b\nx,y\n", "line 1, .* or in line 2", {"heading_line": 2}, {"a": "x", "b": "y"}),
         ("a;b\n7;x\n1.234;y\n", "line 3: is 1.234", {"decimal": ","}, {"a": 7, "b": "x"}),
@@ -81,21 +84,53 @@ def test_a_first_row_that_is_like_the_others_gets_a_question(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "is_noted"),
+    "text",
     [
-        ("Vorname,Post\nAda,ada@example.org\nBob,bob@example.org\n", False),
-        ("fruit,colour\nApple,Red\nLime,Green\n", False),
-        ("Name,Type\nAda,Type\nBob,Other\n", False),
-        ("Fruit,Colour\nApple,Red\nLime,Green\n", True),
-        ("Ada,London\nBob,Paris\n", True),
-        ("Who,Python,Rust\nAda,Python,\nBob,Python,Rust\n", True),
-        ("Item,FY2024\nTea,FY2025\nMilk,FY2026\n", True),
+        "Vorname,Post\nAda,ada@example.org\nBob,bob@example.org\n",
+        "fruit,colour\nApple,Red\nLime,Green\n",
+        "Name,Type\nAda,Type\nBob,Other\n",
+        "Item,FY2024\nTea,FY2025\nMilk,FY2026\n",
     ],
 )
-def test_a_header_of_strings_is_not_refused(text: str, is_noted: bool) -> None:
-    """Where nothing tells it from a row, a note says that the first line is not stored."""
-    result = read(text)
-    assert len(result.documents) == text.count("\n") - 1 and ("is used as the header" in result.notes) == is_noted
+def test_an_evident_header_of_strings_is_used(text: str) -> None:
+    assert len(read(text).documents) == text.count("\n") - 1
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Ada,London\nBob,Paris\n",
+        "Ada,London\n",
+        "Ada,Mexico City\nBob,Paris\n",
+        "Ada,Customer\nBob,Supplier\n",
+        "Ada,NA\nBob,41\n",
+        "Fruit,Colour\nApple,Red\nLime,Green\n",
+        "Who,Python,Rust\nAda,Python,\nBob,Python,Rust\n",
+    ],
+)
+def test_a_first_line_that_could_be_data_is_not_lost_as_a_header(text: str) -> None:
+    with pytest.raises(BrokenFile, match="--heading-line 1"):
+        read(text)
+    assert (
+        len(read(text, heading_line=1).documents) + 1 == len(read(text, heading_line=0).documents) == text.count("\n")
+    )
+
+
+def test_a_row_of_totals_does_not_become_a_document() -> None:
+    result = read("item,n\nTotal,1\nTea,2\nTotal:,3\n")
+    assert [row["n"] for row in result.documents] == [1, 2] and "totals" in result.rejected[4]
+    assert not read("item,n\nTea,2\nTotal Recall,3\n").rejected
+
+
+def test_an_export_that_a_spreadsheet_has_saved_again() -> None:
+    """It has other separators, quotes and booleans. A column with a cell that no export has gets one type."""
+    text = "@id;zip;is;home.city;home;code\r\nrows/1;'01067;TRUE;Bern;;007\r\nrows/2;'70288;FALSE;;null;12\r\n"
+    assert read(text).documents == [
+        {"zip": "01067", "is": True, "home": {"city": "Bern"}, "code": "007"},
+        {"zip": "70288", "is": False, "home": None, "code": "12"},
+    ]
+    assert "two values for 'a.b'" in read("@id,a,a.b\nrows/1,1,2\n").rejected[2]
+    assert read("n,a.b\n1,'007\n").documents == [{"n": 1, "a.b": "'007"}]
 
 
 def test_a_bad_row_costs_only_itself() -> None:
@@ -104,7 +139,6 @@ def test_a_bad_row_costs_only_itself() -> None:
     assert [each["a"] for each in result.documents] == [2, 3, 7]
     words = {2: "quote opens", 5: "1 values", 6: "repeats the header", 7: "doubles it", 8: "quote opens"}
     assert result.rejected.keys() == words.keys() and all(words[line] in result.rejected[line] for line in words)
-    assert "Line 2 has a value in quotes" in read('a,b\n1,"open\n2,x\n3,5"\n').notes
 
 
 @pytest.mark.parametrize(

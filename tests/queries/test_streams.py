@@ -31,14 +31,18 @@ def test_csv_has_the_columns_of_all_results(desk: Run) -> None:
         await desk.put("a", "U", Name='A "b",\nc', Home=None, Tags=["x", 1], Is=True)
         await desk.put("b", "U", Name="Zoë", Home={"City": "Bern"}, Age=-3)
         assert await table(desk, "from U") == [
-            ["@id", "Name", "Tags", "Is", "Home.City", "Age", "@metadata.@collection"],
-            ["a", 'A "b",\nc', '["x",1]', "True", "", "", "U"],
-            ["b", "Zoë", "", "", "Bern", "-3", "U"],
+            ["@id", "Name", "Home", "Tags", "Is", "Home.City", "Age", "@metadata.@collection"],
+            ["a", 'A "b",\nc', "null", '["x",1]', "True", "", "", "U"],
+            ["b", "Zoë", "", "", "", "Bern", "-3", "U"],
         ]
         assert await table(desk, "from U limit 1, 1", "&field=Home.City&field=@id&field=Home") == [
             ["Home.City", "@id", "Home"], ["Bern", "b", '{"City":"Bern"}'],
         ]  # fmt: skip
-        assert (await table(desk, "from U group by Age select Age, count()"))[2] == ["-3", "1", "True"]
+        assert await table(desk, "from U group by Age select Age, count()") == [
+            ["Age", "Count"],
+            ["", "1"],
+            ["-3", "1"],
+        ]
         assert await table(desk, "from Nothing") == []
 
     desk(body)
@@ -61,10 +65,8 @@ def test_csv_has_a_row_for_each_entry_of_a_time_series(desk: Run) -> None:
         entries = [{"Timestamp": f"2021-01-0{day}", "Values": [day], "Tag": "t"} for day in (1, 2)]
         await desk.api.json("POST", "/databases/db/timeseries?docId=a", {"Name": "T", "Appends": entries}, 204)
         heading, *rows = await table(desk, "from U select timeseries(from T)")
-        assert heading == ["@id", "@metadata.@projection", "Timestamp", "Tag", "Values", "IsRollup"]
-        assert rows == [
-            ["a", "True", f"2021-01-0{day}T00:00:00.0000000Z", "t", f"[{day}.0]", "False"] for day in (1, 2)
-        ]
+        assert heading == ["@id", "Timestamp", "Tag", "Values", "IsRollup"]
+        assert rows == [["a", f"2021-01-0{day}T00:00:00.0000000Z", "t", f"[{day}.0]", "False"] for day in (1, 2)]
 
     desk(body)
 

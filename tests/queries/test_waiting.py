@@ -38,16 +38,24 @@ def test_waiting_in_vain(desk: Run) -> None:
 
 
 @pytest.mark.parametrize("columns", ["", "&field=name"])
-def test_a_table_cannot_say_that_it_is_stale_and_is_refused(desk: Run, columns: str) -> None:
+def test_a_table_cannot_say_that_it_is_stale_and_is_refused(desk: Run, columns: str, monkeypatch) -> None:
+    """It waits for its index even if the request does not ask for that."""
+
     async def test(desk: Desk) -> None:
         path = f"/databases/db/streams/queries?format=csv{columns}"
-        body = {"Query": "from Users where name = 'Ada'"}
-        await desk.ask(body["Query"])
+        body = {"Query": "from index ByName where name = 'Ada'"}
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.ask(body["Query"], WaitForNonStaleResults=True)
         await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await desk.put("users/1", "Users", name="Ada")
         wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.05"}
         assert "still stale" in (await desk.api.json("POST", path, body | wait, 408))["Message"]
-        assert (await desk.api.call("POST", path, body)).status == 200
+        with monkeypatch.context() as patch:
+            patch.setattr("pynori.http.handlers.queries.QUERY_WAIT_MS_DEFAULT", 50)
+            assert "still stale" in (await desk.api.json("POST", path, body, 408))["Message"]
+        waiting = asyncio.ensure_future(desk.api.call("POST", path, body))
+        await desk.api.json("POST", "/databases/db/admin/indexes/start", None, 204)
+        assert b"Ada" in (await waiting).body
 
     desk(test)
 

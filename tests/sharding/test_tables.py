@@ -83,7 +83,7 @@ def test_the_order_of_named_columns_changes_no_cell(pair):
     pair.store({"things/1": {"A": {"B": {"C": 1}, "D": 2}}})
     for database, fields in itertools.product(pair, (["A", "A.B"], ["A.B", "A"])):
         body = database.send("GET", "/streams/queries", query="from Things", format="csv", field=fields).body
-        assert rows_in(body) == [{"A": '{"B.C":1,"D":2}', "A.B": '{"C":1}'}]
+        assert rows_in(body) == [{"A": '{"B":{"C":1},"D":2}', "A.B": '{"C":1}'}]
 
 
 def unnamed_files_in(folder: Path) -> list[bytes]:

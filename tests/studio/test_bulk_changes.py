@@ -97,6 +97,6 @@ def test_documents_that_are_picked_at_random_are_not_deleted(page, scenario, db)
 def test_an_import_preview_rejects_the_id_of_another_collection(scenario, db):
     put_notes(scenario, db, notes(1))
     for collection, replacing, rejected in (("notes", 1, 0), ("Other", 0, 1)):
-        url = f"{scenario.url(1)}/databases/{db}/import?name=a.csv&dry-run=true&id-field=id&collection={collection}"
-        preview = json.load(urllib.request.urlopen(url, b"id,n\nnotes/1,5\n"))
+        url = f"{scenario.url(1)}/databases/{db}/import?name=a.csv&dry-run=true&collection={collection}"
+        preview = json.load(urllib.request.urlopen(url, b"@id,n\nnotes/1,5\n"))
         assert (preview["RowsReplacing"], len(preview["RejectedRows"])) == (replacing, rejected)

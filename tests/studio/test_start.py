@@ -119,6 +119,7 @@ def test_files_as_people_save_them(page: Page, scenario: Scenario, db: str, refu
     page.get_by_label("Drop or choose a file").set_input_files(dropped)
     confirm(page, db)
     table = page.get_by_role("region", name="Table")
+    page.get_by_role("combobox", name="Encoding").select_option("windows-1252")
     expect(table).to_contain_text("Käse --sheet")
     check_accessibility(page, "import-advice")
     press(page, "Numbers: 1.234,5")

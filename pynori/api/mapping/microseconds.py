@@ -9,8 +9,8 @@ from functools import lru_cache
 from typing import Any
 
 from pynori.api.mapping import shapes
-from pynori.api.precise_times import PreciseTime
 from pynori.api.values import plain
+from pynori.documents.precise_times import PreciseTime
 from pynori.runtime.reporting.callers import warn_caller
 
 _END_OF_SECOND = re.compile(rb"\.999999(?<=:\d\d\.999999)[5-9]\d*")

@@ -21,6 +21,7 @@ from pynori.documents.attachments import listed_attachments, put_attachment
 from pynori.documents.contents import Content
 from pynori.documents.counters import CounterAction, counter_command
 from pynori.documents.database import Database
+from pynori.documents.export.differences import overwritten_owner, value_line
 from pynori.documents.export.frames import add_items
 from pynori.documents.export.lines import (
     AnyLine,
@@ -36,6 +37,7 @@ from pynori.documents.export.lines import (
 )
 from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.export.versions import conflict_item, revision_item
+from pynori.documents.foreign_rows import OVERWRITTEN_OWNER
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import members_of, moment_ticks, was_deleted
 from pynori.documents.series.commands import Entry, SeriesChange
@@ -120,6 +122,38 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
             for rivals in (False, True):
                 await asyncio.gather(*(write(*arguments) for is_rival, arguments in waiting if is_rival == rivals))
     return refused
+
+
+async def differing_lines(database: Database, pieces: AsyncIterable[bytes]) -> list[int]:
+    """Return the positions of the lines whose import would overwrite another value. Nothing is written."""
+    positions: list[int] = []
+    step: list[tuple[int, bytes]] = []
+    size_bytes = 0
+    async for position, text in _numbered_lines(pieces):
+        if position >= limits.IMPORT_SEGMENT_ROWS:
+            raise LimitExceeded(f"at most {limits.IMPORT_SEGMENT_ROWS} lines can be compared (IMPORT_SEGMENT_ROWS)")
+        step.append((position, text))
+        size_bytes += len(text)
+        if len(step) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
+            positions += await asyncio.to_thread(_differing, database, step)
+            step, size_bytes = [], 0
+    return positions + await asyncio.to_thread(_differing, database, step)
+
+
+@with_our_errors
+def _differing(database: Database, lines: list[tuple[int, bytes]]) -> list[int]:
+    reads = database.blocking_reads()
+
+    def differs(text: bytes) -> bool:
+        line = value_line(text)
+        if line is None or not 0 < len(line.id.encode()) <= limits.ID_SIZE_BYTES_MAX or "\0" in line.id:
+            return False
+        if reads is None or reads.holds(line.id):
+            return overwritten_owner(snapshot, text) is not None
+        return bool(reads.read_rows(line.id, OVERWRITTEN_OWNER, (text,), {}))
+
+    with closing(database.snapshot()) as snapshot:
+        return [position for position, text in lines if differs(text)]
 
 
 async def _missing(database: Database, contents: list[Content]) -> list[Content]:

@@ -11,7 +11,7 @@ from contextlib import closing
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.export.storing import store_lines
+from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.documents.wire import LIMIT_KEY
 from pynori.errors import InvalidArgument, from_engine
@@ -60,14 +60,20 @@ def keeps_revisions(opened: OpenDatabase) -> bool:
 
 
 async def post_extensions(request: Request) -> Response:
-    """Store the lines of an export that contain attachments, counters, time series and revisions."""
+    """Store the lines of an export that contain attachments, counters, time series and revisions.
+
+    With `dry-run`, store nothing, and return the positions of the lines that would overwrite another value.
+    """
 
     async def pieces() -> AsyncIterator[bytes]:
         assert request.stream is not None
         while piece := await request.stream.read():
             yield piece
 
-    return json_response({"Refused": await store_lines(request.open_database().database, pieces())})
+    database = request.open_database().database
+    if request.flag("dry-run"):
+        return json_response({"Differing": await differing_lines(database, pieces())})
+    return json_response({"Refused": await store_lines(database, pieces())})
 
 
 def documents(request: Request) -> Response | StreamResponse:

@@ -13,14 +13,13 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.sharding import plain_name
-from pynori.documents.export.lookups import snapshot_with
 from pynori.errors import InvalidArgument, PynoriError, StorageFailed
-from pynori.etl.source import is_possible_id
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import read_ahead
 from pynori.importer.cover import Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
+from pynori.importer.plan import Position
 from pynori.importer.preview import describe, preview
 from pynori.importer.reader import open_reader
 from pynori.importer.rejected import Rejection
@@ -36,7 +35,7 @@ OWN_KEYS = ("name", "dry-run", "list-sheets", "operation-id")
 
 
 async def post(request: Request) -> Response | StreamResponse:
-    """Import a CSV, JSON or Excel file, or preview the import with `dry-run`."""
+    """Import a CSV, JSON, Excel or Parquet file, or preview the import with `dry-run`."""
     operations = request.open_database().operations
     options = options_of(request)
     if request.fields.get(b"content-type", b"").lower().startswith(b"multipart/"):
@@ -83,7 +82,6 @@ class Upload:
         self._loop = asyncio.get_running_loop()
         self._on_loop = LoopCalls(operation)
         database = request.open_database().database
-        self._database = database
         self._cover = Cover(database.options.key)
         self._target = LocalTarget(database, self._on_loop)
         self._summary: dict[str, Any] = {"File": None, "Notes": []}
@@ -103,14 +101,15 @@ class Upload:
                     self.rejected.close()
                     return json_response({"Sheets": list_sheets(source.whole())})
                 self._reader = reader = open_reader(source, self._options)
-                if self._request.flag("dry-run"):
-                    self.rejected.close()
-                    return json_response(preview(reader, self._stored_collection))
                 file_identity = name or self._cover.hide(reader.first_row())
                 stem = digest(
                     to_lower(plain_name(self._request.database_name)), self._options.collection, file_identity
                 )
-                run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
+                place = Place(folder / stem, cover=self._cover)
+                if self._request.flag("dry-run"):
+                    self.rejected.close()
+                    return json_response(preview(reader, self._target, place))
+                run_import(reader, self._target, place, self, self.counts)
         except BrokenFile as error:
             stored = (
                 f"; {self.counts.stored} documents are stored, and importing the corrected file will not duplicate them"
@@ -122,29 +121,17 @@ class Upload:
             raise StorageFailed(f"the import cannot use its files: {error}") from error
         return StreamResponse(with_rejected_rows(msgspec.to_builtins(self.counts) | self._summary, self.rejected))
 
-    def _stored_collection(self, id: str) -> str | None:
-        """Return the collection of the document that a row with this id replaces, also of one in conflict."""
-        if not is_possible_id(id):
-            return None
-        with snapshot_with(self._database, id) as snapshot:
-            if (stored := snapshot.head(id)) is not None:
-                return stored.collection
-            if self._database.neighbours is not None:
-                newest = snapshot.newest(id)
-                return newest.collection if newest and newest.kind == "CONFLICT" and not newest.deleted else None
-        return next((version.collection for version in self._database.conflicts(id) if version.json), None)
-
     def begun(self) -> None:
         self._summary["File"] = describe(self._reader)
 
     def note(self, text: str) -> None:
         self._summary["Notes"].append(text)
 
-    def progress(self, counts: Counts | None) -> None:
+    def progress(self, counts: Counts | None, position: Position) -> None:
         self._operation.check_killed()
-        offset, size_bytes = self._reader.position()
-        position = {"Phase": "Checking" if counts is None else "Storing", "BytesRead": offset, "BytesTotal": size_bytes}
-        progress = msgspec.to_builtins(self.counts) | position
+        offset, size_bytes = position
+        phase = {"Phase": "Checking" if counts is None else "Storing", "BytesRead": offset, "BytesTotal": size_bytes}
+        progress = msgspec.to_builtins(self.counts) | phase
         self._loop.call_soon_threadsafe(setattr, self._operation, "progress", progress)  # it notifies watchers
 
     def reject(self, entry: Rejection) -> None:

@@ -52,6 +52,7 @@ from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.spooled_tables import SpooledTable
 from pynori.letters import to_lower
+from pynori.limits import QUERY_WAIT_MS_DEFAULT
 from pynori.queries import by_query
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
@@ -491,7 +492,7 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
     """
     form = stream_format(request)
     if form == "csv":
-        return await stream_table(request, replace(query, streams=True, time_series_names=True))
+        return await stream_table(request, as_table_query(query))
     planned = await plan_request(request, replace(query, streams=True))
 
     def first_run() -> None:
@@ -566,9 +567,15 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
         yield NODE_FAILURE
 
 
-def check_table_is_current(query: QueryRequest, facts: Facts) -> None:
-    """Raise RequestTimeout if a query has waited in vain, because CSV has no place for `IsStale`."""
-    if facts.is_stale and query.wait_ms is not None:
+def as_table_query(query: QueryRequest) -> QueryRequest:
+    """Return the query of a CSV stream. It always waits for its index, because CSV has no place for `IsStale`."""
+    wait_ms = QUERY_WAIT_MS_DEFAULT if query.wait_ms is None else query.wait_ms
+    return replace(query, streams=True, time_series_names=True, wait_ms=wait_ms)
+
+
+def check_table_is_current(facts: Facts) -> None:
+    """Raise RequestTimeout if the query of a CSV stream has waited in vain."""
+    if facts.is_stale:
         raise RequestTimeout(f"the index '{facts.index_name}' is still stale after the timeout. Retry, or wait longer.")
 
 
@@ -584,7 +591,7 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
 
     def first_run() -> tuple[list[str], bytes | None]:
         with closing(planned.rehearse()) as first:
-            check_table_is_current(query, first.facts)
+            check_table_is_current(first.facts)
             return tables.survey(tables.rows_of(first.results(), first.series_names), not first.series_names)
 
     columns = named
@@ -595,7 +602,7 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
             return Response(200, whole_table, CSV_FIELDS, CSV)
 
     def write(execution: Execution) -> Iterator[bytes]:
-        check_table_is_current(query, execution.facts)
+        check_table_is_current(execution.facts)
         rows = tables.rows_of(execution.results(), execution.series_names)
         return tables.lines_of((tables.chosen(row, named) for row in rows), columns)
 
@@ -608,7 +615,7 @@ async def stream_spooled_table(request: Request, planned: PlannedQuery) -> Answe
 
     def spool() -> None:
         with closing(planned.begin()) as execution:
-            check_table_is_current(planned.request, execution.facts)
+            check_table_is_current(execution.facts)
             table.add(execution.results(), execution.series_names)
 
     return await table.respond_after(request.server.query_threads.run(spool, planned.job), CSV, CSV_FIELDS)

@@ -43,8 +43,8 @@ class SpooledTable(AsyncIterator[bytes]):
         self._file = temporary_file(MEMORY_SIZE_BYTES_MAX, folder, encrypted=is_encrypted or folder is None)
         self._disk_watch = server.disk_watch
         self._size_bytes = 0
-        self._summary: Cells = {}  # has each column, with a value unless all are null
-        self._columns: list[str] = []
+        self._columns = tables.Columns()
+        self._is_metadata_last = True
         self._lines = self._read_lines()
         self._first_chunk = b""  # until it is sent
 
@@ -63,11 +63,10 @@ class SpooledTable(AsyncIterator[bytes]):
 
     def add(self, results: Iterable[bytes], series_names: Sequence[str]) -> None:
         """Append the rows of some results. It blocks, and raises LimitExceeded, DiskFull or StorageFailed."""
+        self._is_metadata_last = not series_names
         for rows in _in_batches(tables.rows_of(results, series_names)):
             for cells in rows:
-                for name, value in cells.items():
-                    self._summary[name] = self._summary.get(name, value) if value == b"null" else b"0"
-            self._columns = tables.columns_of([self._summary], not series_names)
+                self._columns.add(cells)
             self._write(msgspec.msgpack.encode(rows))
 
     def _write(self, batch: bytes) -> None:
@@ -87,7 +86,7 @@ class SpooledTable(AsyncIterator[bytes]):
     def _read_lines(self) -> Iterator[bytes]:
         with _disk_errors():
             self._file.seek(0)
-            yield from tables.lines_of(self._read_rows(), self._columns)
+            yield from tables.lines_of(self._read_rows(), self._columns.names(self._is_metadata_last))
 
     def _read_rows(self) -> Iterator[Cells]:
         while header := self._file.read(_BATCH_SIZE.size):

@@ -91,7 +91,7 @@ async def stream(orchestrator: Orchestrator) -> Answer:
     if aggregates.handles(orchestrator, query_request):
         return await aggregates.respond(orchestrator, query_request)
     if form == "csv":
-        return await _stream_table(orchestrator, replace(query_request, time_series_names=True))
+        return await _stream_table(orchestrator, queries.as_table_query(query_request))
     tree = parsed(query_request)
     may_fail_late = tree.select is not None or tree.filter is not None
     if may_fail_late and request.flag("checkfirst"):
@@ -116,7 +116,7 @@ async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answ
         return await table.respond_after(_spool(orchestrator, asked, table), CSV, CSV_FIELDS)
     query = await open_query(orchestrator, asked)
     try:
-        queries.check_table_is_current(asked, query.facts)
+        queries.check_table_is_current(query.facts)
     except RequestTimeout:
         await query.aclose()
         raise
@@ -126,7 +126,7 @@ async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answ
 
 async def _spool(orchestrator: Orchestrator, asked: QueryRequest, table: SpooledTable) -> None:
     async with aclosing(await open_query(orchestrator, asked)) as query:
-        queries.check_table_is_current(asked, query.facts)
+        queries.check_table_is_current(query.facts)
         await responses.spool(table, query.results(), query.series_names)
 
 

@@ -1,13 +1,14 @@
 """Finds the rows in a JSON file that wraps them in one outer object, the *envelope*.
 
-Known envelopes are GeoJSON, responses of CouchDB and RavenDB, and tables of pandas. They are recognized from an
-*outline* of the first object in a sample of the file. An unknown object with a list in it could just as well be a
-single document, so the importer then asks the user, or says in a note what it has assumed.
+Known envelopes are GeoJSON, the results of CouchDB, RavenDB and Pynori, and tables of pandas. They are recognized from
+an *outline* of the first object in a sample of the file. An unknown object with objects in it could be a single
+document as well as a set of them, so the importer then asks the user.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import msgspec
@@ -17,6 +18,9 @@ from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile, Row, excerpt, readable
 
 COUCHDB = "CouchDB's _all_docs"
+STREAM = "a stream of RavenDB or Pynori"
+_RESPONSE = "a RavenDB or Pynori response"
+_CHOICES_SHOWN_MAX = 5
 _SEARCH_DEPTH_MAX = 3  # objects within objects, in which lists of rows are looked for
 
 
@@ -24,9 +28,9 @@ _SEARCH_DEPTH_MAX = 3  # objects within objects, in which lists of rows are look
 class Envelope:
     """Where the rows of a JSON file are."""
 
-    path: tuple[str, ...] = ()  # (): the values of the file are the rows
+    path: tuple[str, ...] | None = None  # None: the values of the file are the rows; (): the members of its object
     kind: str = ""
-    note: str = ""
+    error_name: str | None = None  # of the member that a response has if it was cut short
 
 
 @dataclass(slots=True)
@@ -34,7 +38,6 @@ class _Outline:
     """The first object of a file, as far as the sample shows it."""
 
     values: dict[tuple[str, ...], str] = field(default_factory=dict)  # by path; of an array "[" and its first element
-    line_count: int = 1
     is_alone: bool = True
 
 
@@ -43,27 +46,67 @@ def find_envelope(sample: str, options: ImportOptions, *, is_lines: bool) -> Env
 
     `is_lines` means that the options or the file's name declare it to be JSON lines.
     """
-    if options.rows_at == "." or (options.rows_at is None and is_lines):
-        return Envelope()
+    if options.rows_at in (".", "*"):
+        return Envelope(None if options.rows_at == "." else ())
     outline = _outline(sample)
-    recognized = _known(outline.values)
+    values = outline.values
+    recognized = _known(values)
     if options.rows_at is not None:
-        path = (options.rows_at,) if (options.rows_at,) in outline.values else tuple(options.rows_at.split("."))
+        path = (options.rows_at,) if (options.rows_at,) in values else tuple(options.rows_at.split("."))
         return recognized if recognized and recognized.path == path else Envelope(path)
-    if not outline.is_alone or {("@metadata",), ("_id",), (options.id_field,)} & outline.values.keys():
+    if _is_stream(values):
+        return Envelope(kind=STREAM)
+    id_paths = [("_id",)] if options.id_field is None else [(options.id_field,), tuple(options.id_field.split("."))]
+    if not outline.is_alone or {("@metadata",), ("@extension",), *id_paths} & values.keys():
         return Envelope()
-    if recognized:
+    if recognized and (not is_lines or recognized.kind == _RESPONSE):
         return recognized
-    _refuse_columns(outline.values)
-    lists = [path for path, value in outline.values.items() if value.startswith("[{")]
-    if not lists:
+    if is_lines:
         return Envelope()
-    if len(lists) == 1 and options.form == "json":
-        return Envelope(lists[0], note=f"The rows are in {excerpt('.'.join(lists[0]))}; the rest is left out.")
-    choices = " or ".join(f"--rows-at {excerpt('.'.join(path))}" for path in lists[:5])
-    if outline.line_count == 1 and options.form is None:  # this is also a valid file of JSON lines
-        return Envelope(note=f"The file is one object, and becomes one document. For the rows in it, use {choices}.")
-    raise BrokenFile(f"the file is one object that contains a list. Use {choices}, or --rows-at . for one document.")
+    _refuse_columns(values)
+    if not any(value.startswith(("{", "[{", "[[")) for value in values.values()):
+        return Envelope()  # Nothing within it could be a row.
+    choices = "".join(f"--rows-at {excerpt(path)}, " for path in _places_of_rows(values)[:_CHOICES_SHOWN_MAX])
+    advice = f"For the rows in it, use {choices or '--rows-at with their path, '}or --rows-at . for one document."
+    raise BrokenFile(f"the file is one object that contains others. {advice}")
+
+
+def _places_of_rows(values: dict[tuple[str, ...], str]) -> list[str]:
+    """Return the values of --rows-at that lead to nothing but objects, the outermost first."""
+    has_only_objects: dict[tuple[str, ...], bool] = {}
+    for path, value in values.items():
+        has_only_objects[path[:-1]] = has_only_objects.get(path[:-1], True) and value == "{"
+    paths = [path for path, value in values.items() if value.startswith("[{")]
+    paths += [path for path, holds in has_only_objects.items() if holds]
+    return [".".join(path) or "*" for path in sorted(paths, key=len)]
+
+
+def _is_stream(values: dict[tuple[str, ...], str]) -> bool:
+    """Return whether this is the first line of a stream in the format `jsonl`."""
+    names = [path[0] for path in values if len(path) == 1]
+    return (names == ["Stats"] and ("Stats", "IsStale") in values) or (
+        names == ["Item"] and ("Item", "@metadata") in values
+    )
+
+
+class _StreamLine(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
+    item: msgspec.Raw = msgspec.Raw()
+    stats: msgspec.Raw = msgspec.Raw()
+    error: str = ""
+
+
+def stream_items(rows: Iterator[Row]) -> Iterator[Row]:
+    """Yield the results in the lines of a stream. Raises BrokenFile if it ends with an error."""
+    for row in rows:
+        try:
+            line = msgspec.json.decode(row.text, type=_StreamLine)
+        except (msgspec.DecodeError, RecursionError):
+            yield row
+            continue
+        if line.error:
+            raise BrokenFile(f"the export is incomplete: it ends with the error {excerpt(line.error)}")
+        if not line.stats:
+            yield Row(row.line, bytes(line.item) or row.text, row.reason)
 
 
 class _CouchRow(msgspec.Struct):
@@ -84,15 +127,11 @@ def couchdb_document(row: Row) -> Row:
 def _outline(sample: str) -> _Outline:
     outline = _Outline()
     scanner = Scanner(iter([sample]))
-    scanner.peek()
-    first_line = scanner.line()
     try:
         _outline_members(scanner, (), outline.values)
     except BrokenFile:  # the sample has ended, or the first of many lines is damaged
-        outline.line_count = sample.strip().count("\n") + 1
         outline.is_alone = not re.search(r"\}\r?\n\{", sample)
     else:
-        outline.line_count = scanner.line() - first_line + 1
         outline.is_alone = not scanner.peek()
     return outline
 
@@ -127,8 +166,12 @@ def _known(values: dict[tuple[str, ...], str]) -> Envelope | None:
         return Envelope(("rows",), COUCHDB)
     if '"_id"' in first_row("docs"):
         return Envelope(("docs",), "CouchDB documents")
-    if '"@metadata"' in first_row("Results"):
-        return Envelope(("Results",), "a RavenDB or Pynori response")
+    names = {path[0] for path in values}
+    is_response = names <= {"Results", "Error"} or not names.isdisjoint(("IsStale", "Includes"))
+    if '"@metadata"' in first_row("Results") or (first_row("Results") and is_response):
+        return Envelope(("Results",), _RESPONSE, "Error")
+    if first_row("results") and values.get(("v",)) == "1" and names <= {"v", "results", "total", "index"}:
+        return Envelope(("results",), _RESPONSE)
     if ("schema", "pandas_version") in values:
         return Envelope(("data",), "a pandas table")
     return None

@@ -18,7 +18,7 @@ from pynori_core.base import JsonError
 from pynori_core.encoding import ArrayFramer
 
 from pynori import limits
-from pynori.importer.rows import BrokenFile, Row, excerpt, text_row, too_long
+from pynori.importer.rows import BrokenFile, Row, excerpt, readable, text_row, too_long
 
 # Joined files have byte order marks between their values, JSON sequences have U+001E, and DOS files end with U+001A.
 _SPACE = re.compile("[ \t\r\n\ufeff\x1e\x1a]*")
@@ -116,12 +116,22 @@ class Scanner:
             elif not self.take(","):
                 yield from self._whole_lines() or [self._loose_row()]
 
-    def rows_at(self, path: Sequence[str]) -> Iterator[Row]:
-        """The elements of the array that each object has under a path of names. Raises: BrokenFile."""
-        while self.peek():
-            yield from self._descend(path)
+    def rows_at(self, path: Sequence[str], error_name: str | None = None) -> Iterator[Row]:
+        """Yield the elements or members of what each object has under a path of names. Raises: BrokenFile.
 
-    def _descend(self, path: Sequence[str]) -> Iterator[Row]:
+        An outer member named `error_name` says that the rows are incomplete.
+        """
+        while self.peek():
+            yield from self._descend(path, error_name)
+
+    def _descend(self, path: Sequence[str], error_name: str | None = None) -> Iterator[Row]:
+        if not path and self.peek() == "{":
+            for name in self.members():
+                self.peek()
+                row = text_row(self.line(), self.value())
+                row.member_name = readable(name)
+                yield row
+            return
         if not path:
             yield from (text_row(line, text) for line, text in self.elements())
             return
@@ -130,8 +140,8 @@ class Scanner:
             if name == path[0]:
                 is_found = True
                 yield from self._descend(path[1:])
-            else:
-                self.value()
+            elif (value := self.value()) != "null" and name == error_name:
+                raise BrokenFile(f"the export is incomplete: it ends with the error {excerpt(value)}")
         if not is_found:
             raise BrokenFile(f"line {first_line}: the object has no member {excerpt(path[0])}; see --rows-at")
 

@@ -14,7 +14,7 @@ from dataclasses import replace
 from pynori import limits
 from pynori.importer.rows import excerpt
 from pynori.importer.tables.records import Record, TextCell
-from pynori.importer.tables.values import MISSING, Spelling, are_plain_numbers, parser_of
+from pynori.importer.tables.values import EXPORTED, MISSING, Spelling, are_plain_numbers, parser_of
 
 _THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _DAYS = (
@@ -71,6 +71,8 @@ class ColumnSurvey:
         first_marked = next((value for value in marked if value in values), None)
         for kind, parse in list(self._parsers.items()):
             misfit = first_marked if kind == "number" and not self._spelling.decimal else None
+            if kind == EXPORTED:
+                misfit = next((cell for cell in cells if type(cell) is TextCell and cell.isdecimal()), None)
             if misfit is None and not (kind == "number" and are_plain_numbers(distinct, self._spelling)):
                 misfit = next((value for value in distinct if parse(value) is None), None)
             if misfit is not None:
@@ -94,7 +96,7 @@ class ColumnSurvey:
     def note(self) -> str:
         """What the user may not expect of this column, and the option that changes it; "" for nothing."""
         column = f"Column {excerpt(self.name)}"
-        if not self._is_guessed or not self._examples:
+        if not self._is_guessed or not self._examples or self.kind == EXPORTED:
             return ""
         missing = ", ".join(sorted(self._missing))
         if self.kind != "text":
@@ -104,6 +106,8 @@ class ColumnSurvey:
             choices = " or ".join(f"--decimal {name}" for name in decimals)
             return f"{column} stays text: line {line} has {excerpt(value)}. For numbers, use {choices}."
         for kind, (line, value) in self._misfits.items():
+            if kind == EXPORTED:
+                continue
             parse = parser_of(kind, self._spelling, is_declared=kind == "number")
             # Suggest a type that at least half of the examples fit. Only a number is suggested for a single example.
             fitting_count = sum(parse(sample) is not None for sample in self._examples)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import islice
 
 from pynori import limits
+from pynori.documents.export.csv_cells import is_marked
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile, excerpt
 from pynori.importer.tables.heading import Heading, find_heading
@@ -48,19 +49,25 @@ def guess_dialect(sample: str, options: ImportOptions) -> tuple[Dialect, Heading
     return dialect, heading, first_line
 
 
-def _rank(heading: Heading, records: list[Record]) -> tuple[bool, bool, int, int]:
+def _rank(heading: Heading, records: list[Record]) -> tuple[bool, bool, bool, int, int]:
     """Return a sort key for a candidate separator, where higher is better.
 
-    Its parts are, in order: there are several columns; most rows have the header's width; the header contains no other
-    separator; and many rows fit while few contain another separator.
+    Its parts are, in order: the header is that of an export; there are several columns; most rows have the header's
+    width; the header contains no other separator; and many rows fit while few contain another separator.
     """
     if len(heading.cells) < 2:
-        return False, False, 0, 0
+        return is_marked(heading.cells), False, False, 0, 0
     rows = [record for record in records if record.line >= heading.line]
     unquoted = [record for record in rows if '"' not in record.text]
     strays = sum(any(map(_STRAY.search, record.cells)) for record in unquoted)
     header_has_stray = any(map(_STRAY.search, heading.cells))
-    return True, 2 * heading.support > len(rows), -header_has_stray, 2 * heading.support - strays
+    return (
+        is_marked(heading.cells),
+        True,
+        2 * heading.support > len(rows),
+        -header_has_stray,
+        2 * heading.support - strays,
+    )
 
 
 def _is_spaced(heading: Heading, records: list[Record], separator: str) -> bool:

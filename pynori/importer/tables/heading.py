@@ -1,8 +1,8 @@
 """Finds the header row (the *heading*) of a table among its first records, and makes field names from it.
 
 The heading is the first record that has the most common width and does not look like a title. Lines above it are
-skipped only if there is evidence that they are not part of the table. Without such evidence, or if the record looks
-like data, the result carries a question for the user.
+skipped only if there is evidence that they are not part of the table. Without such evidence, or if the record cannot be
+told from a row, the result carries a question for the user.
 
 A *figure* is a number, a date or a boolean. Text above a column of figures is the strongest sign of a header.
 """
@@ -12,10 +12,12 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
+from pynori.documents.export.csv_cells import is_marked
 from pynori.importer.rows import excerpt, readable
 from pynori.importer.tables.records import Record
+from pynori.importer.tables.values import MISSING
 
 _FIGURE = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*|(?i:true|false)")
 _YEAR = re.compile(r"(19|20)[0-9]{2}")
@@ -27,12 +29,14 @@ _SHAPES = tuple(map(re.compile, (
     r"[a-z]+/[0-9]+(-[A-Z]+)?", r"[$€£¥] ?[0-9][0-9.,]*|[0-9][0-9.,]* ?[$€£¥]", r"\+?\(?[0-9]{2,}\)?[-0-9 ]{6,}",
 )))  # fmt: skip
 _USUAL_NAME = re.compile(
-    r"(?i:.*name|(.*[\W_])?(id|key|code|type|title|e-?mail|url|city|country|status|category|description|text|value))"
+    r"(?i:(?!suriname).*name|(.*[\W_])?(id|code|type|e-?mail|url|status|category|description)"
+    r"|(.*_)?(key|title|city|country|text|value))"
 )
-# Likelier names than values, but not surely so. Some standards have the shape of a code.
+# Likelier names than values of the first column. Some standards have the shape of a code.
 _LIKELY_NAME = re.compile(
     r"(?i:gender|sex|role|label|message|source|target|item|unit|group|customer|employee|product|question|answer"
-    r"|comment|iso[-_]?(639|3166|4217|8601)|sha[-_]?(224|256|384|512))"
+    r"|comment|word|tags?|notes?|address|street|phone|zip|date|price|amount|total|count|age|company"
+    r"|iso[-_]?(639|3166|4217|8601)|sha[-_]?(224|256|384|512))"
 )
 _CELL_LENGTH_MAX = 300  # only this much of a cell is matched against the patterns above
 _ROWS_BELOW_COMMENT = 10  # enough to tell that the line under a comment is a heading
@@ -48,7 +52,6 @@ class Heading:
     cells: list[str]  # one for each column
     support: int  # records of the sample that have this width
     question: str = ""  # why the user has to confirm it
-    is_uncertain: bool = False  # it cannot be told from a row
 
 
 def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
@@ -65,6 +68,8 @@ def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
     width = widths.most_common(1)[0][0] if widths else 1
     if line == 0:
         return Heading(0, [""] * width, widths[width])
+    if is_marked(records[0].cells):  # It is an export, whose rows may be anything.
+        return Heading(records[0].line, records[0].cells, 1 + widths[len(records[0].cells)])
     index = _index_after_titles(records, width) if line is None else 0
     if records[0].problem and not index:
         return Heading(0, [], 0, f"line {records[0].line}: {records[0].problem}")
@@ -77,12 +82,13 @@ def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
             f"is the header in line {first.line}, {excerpt(first.text)}, or in line {candidate.line}, "
             f"{excerpt(candidate.text)}? Set --heading-line or --separator."
         )
-    elif _looks_like_data(records[index:]) or evidence == {"row"}:
+    elif (is_like_data := _looks_like_data(records[index:]) or "row" in evidence) or not evidence:
+        doubt = "looks like data" if is_like_data else "could be data"
         question = (
-            f"line {candidate.line}, {excerpt(candidate.text)}, looks like data. Is it the header? "
+            f"line {candidate.line}, {excerpt(candidate.text)}, {doubt}. Is it the header? "
             f"If so, use --heading-line {candidate.line}; if there is none, use --heading-line 0 and --columns."
         )
-    return replace(_heading_at(records[index:], width, question), is_uncertain=evidence != {"header"})
+    return _heading_at(records[index:], width, question)
 
 
 def field_names(cells: Sequence[str]) -> list[str]:
@@ -169,7 +175,7 @@ def _figure_columns(records: Sequence[Record]) -> list[tuple[str, list[str]]]:
     for top, *cells in zip(*rows, strict=True):
         values = [cell.strip() for cell in cells if cell.strip()]
         if 2 * sum(bool(_FIGURE.fullmatch(value)) for value in values) > len(values):
-            columns.append((top.strip(), values))
+            columns.append(("" if top.strip() in MISSING else top.strip(), values))
     return columns
 
 
@@ -202,8 +208,11 @@ def _evidence_in_text(records: Sequence[Record]) -> set[str]:
     tops = [cell.strip() for cell in records[0].cells]
     rows = [[cell.strip() for cell in record.cells] for record in records[1:] if len(record.cells) == len(tops)]
     rows = [row for row in rows if [cell.strip('\ufeff "') for cell in row] != tops]  # joined files repeat a header
-    if not rows or any(top for top, _ in _figure_columns(records)):
+    if any(top for top, _ in _figure_columns(records)):
         return {"header"}
+    if not rows:
+        has_names = any(top.islower() or _USUAL_NAME.fullmatch(top) or _LIKELY_NAME.fullmatch(top) for top in tops)
+        return {"header"} if has_names and not any(map(_FIGURE.fullmatch, tops)) else set()
     evidence = set()
     for top, *cells in zip(tops, *rows, strict=True):
         top, values = top[:_CELL_LENGTH_MAX], [cell[:_CELL_LENGTH_MAX] for cell in cells if cell]
@@ -216,8 +225,6 @@ def _evidence_in_text(records: Sequence[Record]) -> set[str]:
             evidence.add("header")
         elif top in values and len(set(values)) > 1 and (len(top) > 1 or top.isupper()):
             evidence.add("row")  # a survey may repeat the name of a column in it, but as its only value
-    if evidence == {"row"} and any(
-        _LIKELY_NAME.fullmatch(top) and top not in cells for top, *cells in zip(tops, *rows, strict=True)
-    ):
-        evidence.add("header")
-    return evidence
+    has_likely_name = _LIKELY_NAME.fullmatch(tops[0]) and all(row[0] != tops[0] for row in rows)
+    are_letters = all(re.fullmatch(r"[a-z]?(_[0-9])?", top) for top in tops)
+    return {"header"} if has_likely_name or are_letters else evidence

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from json.encoder import encode_basestring
 
+from pynori.documents.export import csv_cells
 from pynori.importer.rows import EMPTY, UNDECODABLE, Row, excerpt, text_row
 from pynori.importer.tables.heading import DECORATION
 from pynori.importer.tables.records import Dialect, Record
-from pynori.importer.tables.values import MISSING, Spelling, are_plain_numbers, parser_of
+from pynori.importer.tables.values import EXPORTED, MISSING, Spelling, are_plain_numbers, parser_of
 
 UNUSED = "unused"  # the type of a column without name and values, which makes no field
-_METADATA_PREFIX = "@metadata."
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,19 +30,27 @@ class Layout:
     def rows(self, records: Sequence[Record]) -> list[Row]:
         """Return a row for each record. The records must have passed through `check_records`."""
         whole = [record for record in records if not record.problem]
+        is_marked = csv_cells.is_marked(self.columns)
+        values_of = self._marked_values if is_marked else self._values
         fields: dict[str, list[str]] = {}
-        metadata: dict[str, list[str]] = {}
         for (name, kind), cells in zip(self.columns.items(), columns_of(whole), strict=False):
-            if name in ("@id", "@collection") or name.startswith(_METADATA_PREFIX):  # as RavenDB's CSV has them
-                metadata[name.removeprefix(_METADATA_PREFIX)] = self._values(name, kind, cells, whole)
-            elif kind != UNUSED:
-                fields[name] = self._values(name, kind, cells, whole)
-            elif "".join(cells).strip():
-                fields[name] = self._values(name, "text", cells, whole)
-        if metadata:
-            fields["@metadata"] = _objects(metadata)
-        texts = dict(zip(map(id, whole), _objects(fields), strict=True))
+            if kind != UNUSED or "".join(cells).strip():
+                fields[name] = values_of(name, "text" if kind == UNUSED else kind, cells, whole)
+        texts = dict(zip(map(id, whole), _nested(fields, whole) if is_marked else _objects(fields), strict=True))
         return [_row(record, texts.get(id(record), "")) for record in records]
+
+    def _marked_values(self, name: str, kind: str, cells: Sequence[str], records: Sequence[Record]) -> list[str]:
+        """Return the JSON of each cell of a table that `csv_cells` describes, or "" where the value is absent."""
+        nulls = self.spelling.nulls
+        if kind == EXPORTED:
+            values = [
+                "null" if cell in nulls else csv_cells.read_cell(cell) or encode_basestring(cell) for cell in cells
+            ]
+        elif kind == "text":
+            values = ["null" if cell in nulls else encode_basestring(csv_cells.read_text(cell)) for cell in cells]
+        else:
+            values = self._values(name, kind, list(map(csv_cells.read_text, cells)), records)
+        return [value if cell else "" for value, cell in zip(values, cells, strict=True)]
 
     def _values(self, name: str, kind: str, cells: Sequence[str], records: Sequence[Record]) -> list[str]:
         """The JSON of each cell. A record whose cell does not fit the type gets a problem."""
@@ -89,6 +97,19 @@ def columns_of(records: Sequence[Record]) -> list[tuple[str, ...]]:
 def _objects(fields: dict[str, list[str]]) -> list[str]:
     template = "{" + ",".join(encode_basestring(name).replace("%", "%%") + ":%s" for name in fields) + "}"
     return [template % values for values in zip(*fields.values(), strict=True)]
+
+
+def _nested(fields: dict[str, list[str]], records: Sequence[Record]) -> list[str]:
+    """Return the objects of a table whose columns are paths. A record whose values collide gets a problem."""
+    paths = list(map(csv_cells.path_of, fields))
+    objects = []
+    for record, values in zip(records, zip(*fields.values(), strict=True), strict=True):
+        try:
+            objects.append(csv_cells.document_of(paths, values).decode())
+        except (ValueError, RecursionError) as error:
+            record.problem = record.problem or str(error)
+            objects.append("")
+    return objects
 
 
 def _row(record: Record, text: str) -> Row:

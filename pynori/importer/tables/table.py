@@ -1,6 +1,6 @@
 """Reads a table in two passes. The first surveys its records to infer the column types, and the second converts them.
 
-`Table` also collects the notes that tell the user what was guessed.
+`Table` also collects the notes that tell the user how the columns are read, and asks where a table is in doubt.
 """
 
 from __future__ import annotations
@@ -10,22 +10,26 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import dropwhile
 
 from pynori import limits
+from pynori.documents.export.csv_cells import is_marked, read_heading
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile, Row, batches, excerpt, readable
 from pynori.importer.tables.columns import ColumnSurvey
 from pynori.importer.tables.heading import Heading, field_names
 from pynori.importer.tables.layout import UNUSED, Layout, check_records, columns_of
 from pynori.importer.tables.records import Dialect, Record
-from pynori.importer.tables.values import Spelling
+from pynori.importer.tables.values import EXPORTED, Spelling
 
-_TOTAL = re.compile(r"\W*(grand total|totals?|sum|summe|gesamt)\b", re.IGNORECASE)
+_TOTAL = re.compile(r"\W*(grand total|totals?|sum|summe|gesamt)\W*", re.IGNORECASE)
 # By separator, the trace of a format that is nearly CSV, and what to say about it.
 _NEARLY_CSV = {
     "\t": (
         re.compile(r"\\[ntr\\]"),
-        "has a backslash, which is kept. If it is a psql or MySQL escape, export as CSV instead.",
+        "has a backslash. If it is a psql or MySQL escape, export as CSV instead; to keep it, use --format 'csv'.",
     ),
-    "|": (re.compile(r"\+\| |  \+$"), "looks wrapped by psql, and each line becomes a row. Export with psql --csv."),
+    "|": (
+        re.compile(r"\+\| |  \+$"),
+        "looks wrapped by psql. Export with psql --csv; to read each line as a row, use --format 'csv'.",
+    ),
 }
 _NAMES_SHOWN_MAX = 30
 
@@ -33,12 +37,12 @@ _NAMES_SHOWN_MAX = 30
 class Table:
     """Give the `batches` of records to `observe`, then ask for `layout`, `notes` and `rows`."""
 
-    def __init__(self, dialect: Dialect, heading: Heading, options: ImportOptions) -> None:
+    def __init__(self, dialect: Dialect, heading: Heading, options: ImportOptions, is_workbook: bool = False) -> None:
         """Raises: BrokenFile when the heading is in doubt, or the options do not fit it."""
         width = len(heading.cells)
         if heading.question:
             raise BrokenFile(heading.question)
-        if any(readable(cell) != cell for cell in heading.cells):
+        if any(readable(cell) != cell or "\0" in cell for cell in heading.cells):
             raise BrokenFile(f"line {heading.line}: the header is in another encoding. Set --encoding.")
         if width > limits.OBJECT_PROPERTIES_MAX:
             raise BrokenFile(f"line {heading.line}: the table has more columns than OBJECT_PROPERTIES_MAX")
@@ -47,15 +51,17 @@ class Table:
         self.dialect = dialect
         self.heading = heading
         self._options = options
+        self._is_workbook = is_workbook
         self._written = [cell.strip() for cell in options.names or heading.cells]
-        self._names = field_names(self._written)
+        self._is_marked = is_marked(self._written)
+        self._names = self._column_names(options.names or heading.cells)
         self.id_field = None if options.id_field is None else self._column(options.id_field, "--id-field")
         self._declared = {self._column(name, "--type"): kind for name, kind in options.types}
-        self._spelling = Spelling(options.decimal, options.date_formats, options.nulls, options.keep_text)
-        self._is_from_ravendb = "@id" in self._names
+        nulls = (*options.nulls, "null") if self._is_marked else options.nulls
+        self._spelling = Spelling(options.decimal, options.date_formats, nulls, options.keep_text)
         self._surveys = [ColumnSurvey(name, self._kinds_of(name), self._spelling) for name in self._names]
         self._last: Record | None = None
-        self._warning = ""  # about the first record that may not mean what it says
+        self._totals_line = 0  # of a last row that is rejected, because it sums the others up
 
     def batches(self, records: Iterable[Record]) -> Iterator[list[Record]]:
         """The records below the heading, checked against it."""
@@ -64,15 +70,26 @@ class Table:
             below, lambda record: len(record.text), limits.IMPORT_SAMPLE_ROWS, limits.CHUNK_SIZE_BYTES
         ):
             check_records(batch, self.heading.cells)
+            if batch[-1].line >= self._totals_line > 0:
+                for record in batch:
+                    if record.line == self._totals_line:
+                        record.problem = "it looks like a row of totals. To store it, import the rejected rows."
             yield batch
 
     def observe(self, batch: Sequence[Record]) -> None:
         whole = [record for record in batch if not record.problem]
         if whole:
+            if not self._is_marked and not self._is_workbook:
+                self._ask_about(whole)
             self._last = whole[-1]
-            self._warning = self._warning or self._warning_about(whole)
             for survey, cells in zip(self._surveys, columns_of(whole), strict=True):
                 survey.observe(cells, whole)
+
+    def end_survey(self) -> None:
+        """Note that all records are observed."""
+        if self._last is not None and not self._is_marked and len(self._names) > 1:
+            label = next(cell for cell in self._last.cells if cell.strip())
+            self._totals_line = self._last.line if _TOTAL.fullmatch(label) else 0
 
     def layout(self) -> Layout:
         """The layout by the records observed. Raises: BrokenFile for numbers that can be read in two ways."""
@@ -91,26 +108,21 @@ class Table:
             yield from layout.rows(batch)
 
     def notes(self) -> Iterator[str]:
-        """The guesses that the user should know of."""
+        """Yield what the user should know about the header and the columns."""
         if self.heading.line > 1 and self._options.heading_line is None:
             yield f"The header is in line {self.heading.line}; the lines above it are skipped."
-        if self.heading.is_uncertain:
-            yield (
-                f"Line {self.heading.line}, {excerpt(', '.join(self.heading.cells))}, is used as the header and is not "
-                "stored. If it is data, use --heading-line 0 and --columns."
-            )
-        if len(self._names) == 1 and self._options.separator is None and re.search(r"\W", self._names[0]):
-            yield f"The table has only the column {excerpt(self._names[0])}. If it has more, set --separator."
         for number, (written, survey) in enumerate(zip(self._written, self._surveys, strict=True), 1):
             if self.heading.line and survey.has_values and len(survey.name) > len(written):
                 why = "repeats a name" if written else "has no name"
                 yield f"Column {number} {why}, and becomes {excerpt(survey.name)}. For other names, use --columns."
             if note := survey.note():
                 yield note
-        if self._warning:
-            yield self._warning
-        if self._last is not None and _TOTAL.match(self._last.text):
-            yield f"Line {self._last.line} looks like a row of totals, and becomes a document like the others."
+
+    def _column_names(self, cells: Sequence[str]) -> list[str]:
+        if not self._is_marked:
+            return field_names(cells)
+        names = list(map(read_heading, cells))
+        return names if all(self._written) and len(set(names)) == len(names) else field_names(names)
 
     def _column(self, name: str, option: str) -> str:
         """Return the column that an option names. Case is ignored unless it distinguishes two columns."""
@@ -125,24 +137,38 @@ class Table:
         if self._options.keep_text or name in self._declared or name in ("@id", "@collection", "@metadata.@collection"):
             return []
         kinds = ["date"] if self._options.date_formats else []
+        if self._is_marked and not self._options.decimal:
+            kinds.append(EXPORTED)
         kinds += ["number", "boolean"]
         if name == "_id":
             kinds.append("objectid")
-        if self._is_from_ravendb or name == "@metadata":
+        if self._is_marked or name == "@metadata":
             kinds.append("json")
         return kinds
 
-    def _warning_about(self, records: Sequence[Record]) -> str:
-        """Return a warning about the first record that suggests that the file is not plain CSV, or ""."""
-        separator = self.dialect.separator
+    def _ask_about(self, records: Sequence[Record]) -> None:
+        """Raise BrokenFile if records suggest that the file is not the CSV that it was taken for."""
+        options, separator = self._options, self.dialect.separator
+        if self._last is None and len(self._names) == 1 and options.separator is None:
+            for character in re.findall(r"[^\w.-]", self._written[0]):
+                if all(character in record.text for record in records):
+                    raise BrokenFile(
+                        f"the header and the rows all contain {excerpt(character)}. If it separates the values, name "
+                        "it with --separator; if the table has one column, use --separator none."
+                    )
         trace, words = _NEARLY_CSV.get(separator, (None, ""))
         for record in records:
             text = record.text
-            if "\n" in text and all(line.count(separator) == len(self._names) - 1 for line in text.split("\n")):
-                return f"Line {record.line} has a value in quotes whose lines look like rows. See --quote."
-            if trace and trace.search(text):
-                return f"Line {record.line} {words}"
-        return ""
+            has_rows = "\n" in text and all(
+                line.count(separator) == len(self._names) - 1 > 0 for line in text.split("\n")
+            )
+            if has_rows and options.quote is None:
+                raise BrokenFile(
+                    f"line {record.line} has a value in quotes whose lines look like rows. "
+                    "If it is one value, use --quote 'double'; if they are rows, use --quote none."
+                )
+            if trace and options.form is None and options.separator is None and trace.search(text):
+                raise BrokenFile(f"line {record.line} {words}")
 
     def _check_decimal(self) -> None:
         """Raise BrokenFile for a number such as 1.234 if the table may use decimal commas, where that means 1234."""

@@ -14,12 +14,14 @@ from datetime import datetime
 
 import msgspec
 
+from pynori.documents.export.csv_cells import read_cell
 from pynori.letters import to_lower
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_formatted, parse_timestamp
 
 Parser = Callable[[str], str | None]  # JSON, or None when the text is not of the type
 
+EXPORTED = "exported"  # the type of a column whose cells are all as Pynori writes them, each with its own type
 # How programs write a missing value. These are null in a column of another type, and text in a column of text.
 MISSING = frozenset(("", "NA", "N/A", "n/a", "#N/A", "NaN", "nan", "NULL", "null", "None", "<NA>", "NaT", "\\N"))
 _PLAIN = r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?"
@@ -59,6 +61,8 @@ def parser_of(kind: str, spelling: Spelling, *, is_declared: bool = False) -> Pa
     if kind == "boolean":
         truths = _DECLARED_TRUTHS if is_declared else _TRUTHS
         return lambda text: truths.get(to_lower(text)) or _SPELLED_TRUTHS.get(text)
+    if kind == EXPORTED:
+        return read_cell
     if kind == "date":
         return functools.partial(_date, spelling.date_formats or ("iso",))
     return _object_id if kind == "objectid" else functools.partial(_json, is_declared)

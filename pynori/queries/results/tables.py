@@ -1,32 +1,31 @@
-"""Results as CSV, for `format=csv` of a stream: a row for each result, and a column for each path to a value.
+"""Results as CSV: a row for each result, and a column for each path to a value.
 
-The form is RavenDB's: a byte order mark, `@id` first, the metadata last, arrays as JSON, strings in quotes. A result
-with one time series gives a row for each entry. A string that a spreadsheet would run as a formula gets an apostrophe
-before it.
+The layout is RavenDB's: `@id` first, the metadata last, arrays as JSON. A result with one time series gives a row for
+each entry. `documents/export/csv_cells.py` defines the cells and the names, so that an import restores the results.
+
+An import knows such a table by its column `@id`. The results of a report have no ids. They get that column, empty and
+at the end, only if the table would not be read back correctly without it.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 import msgspec
 
+from pynori.documents.export import csv_cells
+from pynori.documents.export.csv_cells import ID, column_of, write_cell, write_heading
 from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_CSV_COLUMNS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
-from pynori.queries.json_text import METADATA, decode, encode, fields_of
+from pynori.queries.json_text import METADATA, fields_of
 from pynori.runtime.scheduling import jobs
 
 Cells = dict[str, bytes]  # the JSON of each value by its column
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
-ID: Final = "@id"
 LEFT_OUT: Final = frozenset((ID, "@change-vector", "@last-modified", "@flags", "@index-score"))  # of the metadata
-FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
-WORDS: Final = {b"true": "True", b"false": "False", b"null": ""}
-# These names are not formulas, and importers need them unquoted.
-_OWN_COLUMN: Final = re.compile(r"@id|@metadata\.@?[\w.-]+")
+_KINDS_BY_START: Final = {b'"': "string", b"t": "boolean", b"f": "boolean", b"[": "nested", b"{": "nested"}
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -37,47 +36,83 @@ def rows_of(results: Iterable[bytes], series: Sequence[str]) -> Iterator[Cells]:
         if len(series) != 1:
             yield cells
             continue
-        for entry in jobs.checked(_items(cells.pop(series[0], b"[]"))):
+        column = column_of(None, series[0])
+        for entry in jobs.checked(_items(cells.pop(column, b"[]"))):
             entry_fields = fields_of(bytes(entry)).items()
             yield cells | {
-                f"{series[0]}.{name}" if name in cells else name: bytes(value) for name, value in entry_fields
+                column_of(column if name in cells else None, name): bytes(value) for name, value in entry_fields
             }
 
 
 def _cells_of(result: bytes) -> Cells:
-    """Flatten one result: first its id, then its fields, and last its metadata."""
+    """Flatten one result: first its id, then its fields, and last the metadata of a whole document."""
     if not result.startswith(b"{"):
         return {"Value": result}
     fields = fields_of(result)
     metadata_json = bytes(fields.pop(METADATA, b""))
     metadata = fields_of(metadata_json) if metadata_json.startswith(b"{") else {}
+    is_projection = "@projection" in metadata
     cells = {ID: bytes(metadata[ID])} if ID in metadata else {}
-    if ID in fields and ("@projection" in metadata or bytes(fields[ID]) == cells.get(ID)):
-        cells.pop(ID, None)  # the query has asked for this column, or it says the same
+    if is_projection and ID in fields:  # The query has asked for this column.
+        cells.pop(ID, None)
     for name, value in fields.items():
-        _add_cells(cells, name, bytes(value))
-    for name in ("@projection",) if "@projection" in metadata else metadata:
+        _add_cells(cells, ID if is_projection and name == ID else column_of(None, name), bytes(value))
+    if is_projection:
+        return cells
+    for name, value in metadata.items():
         if name not in LEFT_OUT:
-            _add_cells(cells, f"{METADATA}.{name}", bytes(metadata[name]))
+            _add_cells(cells, column_of(METADATA, name), bytes(value))
     return cells
 
 
 def _add_cells(cells: Cells, column: str, value: bytes) -> None:
-    """Add a value under a column's name. An object adds a column `name.member` for each of its members."""
-    if not value.startswith(b"{"):
-        free_column, number = column, 1
-        while free_column in cells:  # the member "a.b" beside the member "b" of "a"
-            number += 1
-            free_column = f"{column} ({number})"
-        cells[free_column] = value
+    """Add a value under a column's name. An object adds a column for each of its members, if it has any."""
+    members = fields_of(value) if value.startswith(b"{") else None
+    if not members:
+        cells[column] = value
         return
-    for name, inner in fields_of(value).items():
-        _add_cells(cells, f"{column}.{name}", bytes(inner))
+    for name, inner in members.items():
+        _add_cells(cells, column_of(column, name), bytes(inner))
 
 
 def size_of(cells: Cells) -> int:
     """Return about how many bytes a row takes, which is never 0."""
     return sum(map(len, cells)) + sum(map(len, cells.values())) + 1
+
+
+class Columns:
+    """Collects the columns of rows."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, None] = {}
+        self._kinds: dict[str, str] = {}  # of each column's values, until it is known that the table gets `@id`
+        self._needs_mark = False
+
+    def add(self, cells: Cells) -> None:
+        """Take a row into account. Raises LimitExceeded."""
+        if not cells.keys() <= self._names.keys():
+            self._names |= dict.fromkeys(cells)
+            if len(self._names) > QUERY_CSV_COLUMNS_MAX:
+                raise LimitExceeded(
+                    f"a CSV stream can have at most {QUERY_CSV_COLUMNS_MAX} columns (QUERY_CSV_COLUMNS_MAX)"
+                )
+        if not self._needs_mark and ID not in self._names:
+            self._needs_mark = not all(map(self._is_plain, cells, cells.values()))
+
+    def names(self, metadata_last: bool) -> list[str]:
+        names = sorted(self._names, key=lambda name: (name != ID, metadata_last and name.startswith(METADATA)))
+        return [*names, ID] if self._needs_mark and not csv_cells.is_marked(names) else names
+
+    def _is_plain(self, column: str, json: bytes) -> bool:
+        """Return whether any reader of CSV understands a value and its column: no escape, path or second type."""
+        if write_heading(column) != column or csv_cells.path_of(column) != [column]:
+            return False
+        if json == b"null":
+            return True
+        kind = _KINDS_BY_START.get(json[:1], "number")
+        if kind == "nested" or self._kinds.setdefault(column, kind) != kind:
+            return False
+        return kind != "string" or not write_cell(json).startswith("'")
 
 
 def survey(rows: Iterator[Cells], metadata_last: bool) -> tuple[list[str], bytes | None]:
@@ -94,28 +129,28 @@ def survey(rows: Iterator[Cells], metadata_last: bool) -> tuple[list[str], bytes
 
 
 def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
-    """The columns that any row has. One that is only null where other rows have an object is left out."""
-    has_values: dict[str, bool] = {}
+    """Return the columns that any row has."""
+    columns = Columns()
     for cells in rows:
-        for name, value in cells.items():
-            has_values[name] = has_values.get(name, False) or value != b"null"
-        if len(has_values) > QUERY_CSV_COLUMNS_MAX:
-            raise LimitExceeded(
-                f"a CSV stream can have at most {QUERY_CSV_COLUMNS_MAX} columns (QUERY_CSV_COLUMNS_MAX)"
-            )
-    object_paths = {name[:position] for name in has_values for position, letter in enumerate(name) if letter == "."}
-    names = [name for name, is_used in has_values.items() if is_used or name not in object_paths]
-    return sorted(names, key=lambda name: (name != ID, metadata_last and name.startswith(METADATA)))
+        columns.add(cells)
+    return columns.names(metadata_last)
 
 
-def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
-    """Yield the heading, and a line for each row."""
-    yield BYTE_ORDER_MARK
+def lines_of(rows: Iterable[Cells], columns: Sequence[str], *, is_download: bool = True) -> Iterator[bytes]:
+    """Yield the heading, and a line for each row. A download has a byte order mark, and all its strings in quotes."""
+    if is_download:
+        yield BYTE_ORDER_MARK
     if not columns:
         return
-    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_escape_formula(name)) for name in columns)
+    yield _line(_quoted(write_heading(name)) for name in columns)
+    # Without the mark, a reader takes an empty cell for null.
+    empty_values = (b"",) if csv_cells.is_marked(columns) else (b"", b"null")
     for cells in rows:
-        yield _line(_cell(cells.get(name, b"null")) for name in columns)
+        values = (cells.get(name, b"") for name in columns)
+        yield _line(
+            "" if json in empty_values else _quoted(write_cell(json), is_download and json.startswith(b'"'))
+            for json in values
+        )
 
 
 def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
@@ -123,9 +158,12 @@ def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
     objects: Cells = {}
     for column in columns:
         if column not in cells:
-            below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}
+            below = {name[len(column) :]: value for name, value in cells.items() if name.startswith(column + ".")}
             if below:
-                objects[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
+                paths = [csv_cells.path_of(name)[1:] for name in below]
+                objects[column] = csv_cells.document_of(paths, map(bytes.decode, below.values()))
+            elif (literal := cells.get(column_of(None, column))) is not None:  # The name of a property has dots.
+                objects[column] = literal
     return cells | objects if objects else cells
 
 
@@ -133,15 +171,5 @@ def _line(cells: Iterable[str]) -> bytes:
     return (",".join(cells) or '""').encode() + b"\r\n"
 
 
-def _cell(json: bytes) -> str:
-    if json.startswith(b'"'):
-        return _quoted(_escape_formula(decode(json)), always=True)
-    return WORDS[json] if json in WORDS else _quoted(json.decode())
-
-
-def _escape_formula(text: str) -> str:
-    return f"'{text}" if text.lstrip(" \n").startswith(FORMULA_STARTS) else text
-
-
 def _quoted(text: str, always: bool = False) -> str:
-    return '"' + text.replace('"', '""') + '"' if always or any(special in text for special in ',;"\r\n') else text
+    return '"' + text.replace('"', '""') + '"' if always or any(special in text for special in ',;"\t\r\n') else text

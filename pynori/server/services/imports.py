@@ -11,7 +11,7 @@ import asyncio
 import concurrent.futures
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -19,12 +19,13 @@ from pynori import limits
 from pynori.cluster.model.sharding import plain_name
 from pynori.documents.database import Batch, Database
 from pynori.documents.export.lookups import count_documents
-from pynori.documents.export.storing import store_lines
+from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
-from pynori.documents.number_search import existing
+from pynori.documents.other_shards import Fetched, ForeignConflict, read_for_neighbour
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
-from pynori.importer.target import DatabaseFacts, Refused, blames_document
+from pynori.etl.source import is_possible_id
+from pynori.importer.target import DatabaseFacts, Refused, Stored, Write, blames_document
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.operations import Operation
@@ -124,11 +125,15 @@ class LocalTarget:
 
         return self._on_loop(look)
 
-    def has(self, id: str) -> bool:
-        async def look() -> bool:
-            return (await existing(self._database, [id]))[0]
-
-        return self._on_loop(look)
+    def stored(self, ids: Sequence[str]) -> list[Stored | None]:
+        possible = list(filter(is_possible_id, ids))
+        neighbours = self._database.neighbours
+        if neighbours is None or not possible:
+            documents = _read(self._database, possible)
+        else:
+            documents = self._on_loop(lambda: neighbours.fetch(possible))
+        by_id = dict(zip(possible, documents, strict=True))
+        return [_as_stored(by_id.get(id)) for id in ids]
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         if not count:
@@ -136,7 +141,7 @@ class LocalTarget:
         id_range = self._on_loop(lambda: self._database.next_hilo(prefix.removesuffix("/"), count, None, "/", 0))
         return [f"{prefix}{number}-{id_range.server_tag}" for number in range(id_range.low, id_range.high + 1)[:count]]
 
-    def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
+    def store(self, documents: Sequence[Write]) -> None:
         try:
             batch = _batch_of(documents)
             self._on_loop(lambda: self._database.submit(batch))
@@ -146,18 +151,36 @@ class LocalTarget:
                 raise
             raise Refused(str(error)) from error
 
-    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
-        async def read() -> AsyncIterator[bytes]:
-            while piece := await asyncio.to_thread(next, pieces, b""):
-                yield piece
+    def differing_extensions(self, lines: list[bytes]) -> list[int]:
+        return self._on_loop(lambda: differing_lines(self._database, _pulled(iter([b"".join(lines)]))))
 
-        return self._on_loop(lambda: store_lines(self._database, read()))
+    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
+        return self._on_loop(lambda: store_lines(self._database, _pulled(pieces)))
+
+
+async def _pulled(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+    while piece := await asyncio.to_thread(next, pieces, b""):
+        yield piece
 
 
 @with_our_errors
-def _batch_of(documents: Sequence[tuple[str, bytes]]) -> Batch:
+def _read(database: Database, ids: list[str]) -> list[Fetched]:
+    with closing(database.snapshot()) as snapshot:
+        return [read_for_neighbour(snapshot, id, has_json=True) for id in ids]
+
+
+def _as_stored(document: Fetched) -> Stored | None:
+    if document is None:
+        return None
+    if isinstance(document, ForeignConflict):
+        return Stored(document.id)
+    return Stored(document.id, document.json, document.change_vector, document.collection or "@empty")
+
+
+@with_our_errors
+def _batch_of(documents: Sequence[Write]) -> Batch:
     batch = Batch()
-    for id, body in documents:
+    for id, body, expected in documents:
         batch.flags = Flag.ARCHIVED * is_archived(body)
-        batch.put(id, body)
+        batch.put(id, body, expected)
     return batch

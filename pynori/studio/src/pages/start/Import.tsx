@@ -43,7 +43,7 @@ export function Import({ database }: { database: string }) {
         isSmall={Boolean(file)}
         onFiles={(taken) => setChosen({ files: taken, index: 0, round: round + 1 })}
       >
-        {file ? "Drop or choose another file" : "Drop or choose a file: CSV, JSON, Excel or a RavenDB dump"}
+        {file ? "Drop or choose another file" : "Drop or choose a file: CSV, JSON, Excel, Parquet or a RavenDB dump"}
       </FileDrop>
       {files.length > 1 && (
         <div class="bar" role="group" aria-label="Files">

@@ -1,6 +1,6 @@
-// The import of a CSV, JSON or Excel file: a preview of its columns and types, which follows the options.
+// The import of a CSV, JSON, Excel or Parquet file: a preview of its columns and types, which follows the options.
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { counted } from "../../format";
+import { count, counted } from "../../format";
 import { type JsonObject, member } from "../../json";
 import { download, KnownCollections, Pending } from "../../parts/basics";
 import { Field, type Values } from "../../parts/Field";
@@ -11,11 +11,10 @@ import { type Answer, ask, databasePath } from "../../server";
 import { nameForFile, nameFrom } from "./creating";
 import { type ImportDraft, importDrafts } from "./importDrafts";
 import { describeEffect } from "./importEffect";
-import { Advice, LISTS, type OnAdvice, OPTIONS } from "./importOptions";
+import { Advice, ENCODING, LISTS, type OnAdvice, OPTIONS, STORED } from "./importOptions";
 import { PREVIEW_SIZE_BYTES, Run } from "./running";
 import { isWorthImporting, type Sheet, sheetLabel, useSheets } from "./sheets";
 
-const PEEK_SIZE_BYTES = 65_536;
 const TYPING_PAUSE_MS = 300;
 const REJECTED_SHOWN = 100;
 const TYPES = ["text", "number", "boolean", "date", "json"];
@@ -39,6 +38,9 @@ interface Preview {
   IsWholeFile: boolean;
   RowsWithoutId: number;
   RowsReplacing: number;
+  RowsUnchanged: number;
+  HasOwnCollections: boolean;
+  Refusal: string | null;
   Rows: { Id: string | null; Document: JsonObject }[];
   RejectedRows: Rejection[];
   Error: string | null;
@@ -46,7 +48,8 @@ interface Preview {
 
 interface Imported {
   Stored: number;
-  Replaced?: number;
+  Replaced: number;
+  Unchanged: number;
   Notes: string[];
   RejectedRows: Rejection[];
 }
@@ -135,27 +138,27 @@ function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Valu
 }
 
 /**
- * Fetches the preview for the options in `path`, once typing pauses. If the beginning of the file mentions @collection,
- * its rows name their own collections. The first run then calls `onExport`, which clears the options, if it is given.
+ * Fetches the preview for the options in `path`, once typing pauses. If the first preview shows that the rows name their
+ * own collections, it calls `onExport`, which clears the options, if that is given.
  */
 function usePreview(path: string, file: File, onExport?: () => void): Answer<Preview> {
   const [answer, setAnswer] = useState<Answer<Preview>>({});
   const isFirst = useRef(true);
   useEffect(() => {
     const controller = new AbortController();
-    // A large file is previewed from its beginning, except a ZIP archive or a workbook, which is only readable whole.
-    const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip)$/i.test(file.name);
+    // A large file is previewed from its beginning, except one of the formats that are only readable whole.
+    const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip|parquet)$/i.test(file.name);
     const timer = setTimeout(
       async () => {
-        const isExport =
-          onExport && isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
+        const mayClear = isFirst.current;
         isFirst.current = false;
-        if (isExport) return onExport();
         const found = await ask<Preview>(
           { path, body: isCut ? file.slice(0, PREVIEW_SIZE_BYTES) : file, as: "exact" },
           controller.signal,
         );
-        if (!controller.signal.aborted) setAnswer(found);
+        if (controller.signal.aborted) return;
+        if (mayClear && onExport && found.value?.HasOwnCollections) onExport();
+        else setAnswer(found);
       },
       isFirst.current ? 0 : TYPING_PAUSE_MS,
     );
@@ -168,7 +171,8 @@ function usePreview(path: string, file: File, onExport?: () => void): Answer<Pre
 }
 
 /** Warns of what the import will do to the documents that are stored already. */
-function Effect({ preview, collection }: { preview: Preview; collection?: string }) {
+function Effect({ preview, options }: { preview: Preview; options: Values }) {
+  const { collection } = options;
   const known = useContext(KnownCollections);
   const counts = Object.entries(known?.Collections ?? {});
   const [name, stored] = collection
@@ -181,6 +185,8 @@ function Effect({ preview, collection }: { preview: Preview; collection?: string
     isWholeFile: preview.IsWholeFile,
     rowsWithoutId: preview.RowsWithoutId,
     rowsReplacing: preview.RowsReplacing,
+    rowsUnchanged: preview.RowsUnchanged,
+    merges: options.stored === "merge",
   });
   return text ? <p class="note warning">{text}</p> : null;
 }
@@ -220,12 +226,16 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
   const setOptions = (changed: Values) => edit({ options: changed });
   const setTypes = (changed: Values) => edit({ types: changed });
   const [imported, setImported] = useState<Imported>();
+  // Why the server has refused the whole file, for a cause beyond the previewed rows.
+  const [refusal, setRefusal] = useState<string>();
   const form = useRef<HTMLDivElement>(null);
   const valuesOf = (name: string, text: string) =>
     (LISTS.includes(name) ? text.split(";").map((item) => item.trim()) : [text]).filter(Boolean);
+  const { stored, ...plainOptions } = options;
   const given = {
     name: file.name,
-    ...Object.fromEntries(Object.entries(options).map(([name, text]) => [name, valuesOf(name, text)])),
+    ...(stored ? { [stored]: true } : {}),
+    ...Object.fromEntries(Object.entries(plainOptions).map(([name, text]) => [name, valuesOf(name, text)])),
     type: Object.entries(types)
       .filter(([, type]) => type)
       .map((pair) => pair.join("=")),
@@ -233,18 +243,22 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
   const path = databasePath(database, "import", { ...given, "dry-run": true });
   const clearOptions = () => setDraft({ options: {}, types: {} });
   const answer = usePreview(path, file, importDrafts.has(file) || sheets.length ? undefined : clearOptions);
-  const error = answer.error ?? answer.value?.Error;
+  const error = answer.error ?? answer.value?.Error ?? refusal ?? answer.value?.Refusal;
   useEffect(() => {
     if (answer.error?.startsWith("this is a RavenDB dump")) onDump();
   }, [answer]);
-  useEffect(() => setImported(undefined), [path]);
+  useEffect(() => {
+    setImported(undefined);
+    setRefusal(undefined);
+  }, [path]);
 
   /** Applies an option that the server has advised. Without a value, it moves the focus to the option's field. */
   const onAdvice: OnAdvice = (name, value) => {
     if (value === undefined) {
       form.current!.querySelector("details")!.open = true;
       form.current!.querySelector<HTMLElement>(`[name="${name}"]`)?.focus();
-    } else if (name === "type")
+    } else if (name === "replace" || name === "merge") setOptions({ ...options, stored: name });
+    else if (name === "type")
       setTypes({ ...types, [value.slice(0, value.lastIndexOf("="))]: value.slice(value.lastIndexOf("=") + 1) });
     else
       setOptions({ ...options, [name]: LISTS.includes(name) && options[name] ? `${options[name]}; ${value}` : value });
@@ -260,6 +274,11 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
   function finish(result?: Imported) {
     if (result) importDrafts.delete(file);
     setImported(result);
+  }
+
+  function refuse(cause: string) {
+    setRefusal(cause);
+    return true;
   }
 
   const bound = (name: string) => ({
@@ -290,6 +309,8 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
           )}
           <Field label="Collection" placeholder="From each row's @metadata" {...bound("collection")} />
           <Field label="Id column" options={[["", "Automatic"], ...columns]} {...bound("id-field")} />
+          <Field {...STORED} {...bound("stored")} />
+          <Field {...ENCODING} {...bound("encoding")} />
         </div>
         <details>
           <summary>How the file is read</summary>
@@ -300,19 +321,21 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
           </div>
         </details>
       </div>
-      {answer.value && !imported && <Effect preview={answer.value} collection={options.collection} />}
+      {answer.value && !imported && !error && <Effect preview={answer.value} options={options} />}
       <Run
         database={database}
         callOf={callOf}
-        disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES}
+        disabled={Boolean(imported) || (answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES)}
         onResult={finish}
+        onRefusal={refuse}
       />
       {imported ? (
         <>
           <p class="note" role="status">
             Imported {counted(imported.Stored, "document")}
-            {imported.Replaced ? `; ${counted(imported.Replaced, "row")} gave way to a later one with the same id` : ""}
-            . <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
+            {imported.Replaced > 0 && `; ${count(imported.Replaced)} replaced a stored one`}
+            {imported.Unchanged > 0 && `; ${count(imported.Unchanged)} needed no change`}.{" "}
+            <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
           </p>
           {Boolean(answer.value?.RowsWithoutId) && !imported.RejectedRows.length && (
             <p class="quiet">Importing this file again would add its rows a second time.</p>

@@ -1,5 +1,5 @@
 // The button that starts an import, with its progress and its error.
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { Problem } from "../../parts/basics";
 import { CopyRequest } from "../../parts/CopyRequest";
 import { Operation } from "../../parts/Operation";
@@ -16,33 +16,38 @@ interface Props<Result> {
   callOf: (operationId?: number) => Call;
   disabled?: boolean;
   onResult: (result?: Result) => void;
+  /** Takes over the error of a file that the server has refused, by returning true. */
+  onRefusal?: (error: string) => boolean;
 }
 
-export function Run<Result>({ database, callOf, disabled, onResult }: Props<Result>) {
+export function Run<Result>({ database, callOf, disabled, onResult, onRefusal }: Props<Result>) {
   const [state, setState] = useState<{ isBusy?: boolean; id?: number; error?: string }>({});
+  const isRunning = useRef(false); // A second click may come before the state is rendered.
   async function start() {
+    if (isRunning.current) return;
+    isRunning.current = true;
     setState({ isBusy: true });
     onResult();
     const id = (await ask<{ Id: number }>({ path: databasePath(database, "operations/next-operation-id") })).value?.Id;
     const timer = setTimeout(() => setState({ isBusy: true, id }), QUIET_MS);
     const hold = (event: Event) => event.preventDefault(); // closing the page would end the upload
     addEventListener("beforeunload", hold);
-    const { value, error } = await perform<Result>("Import", callOf(id));
+    const { value, error, status } = await perform<Result>("Import", callOf(id));
     removeEventListener("beforeunload", hold);
     clearTimeout(timer);
-    setState({ error: error && `${error}\nWhatever the import had stored until then stays in the database.` });
+    const isRefused = error && status === 400 && onRefusal?.(error);
+    setState(
+      error && !isRefused
+        ? { error: `${error}\nWhatever the import had stored until then stays in the database.` }
+        : {},
+    );
     onResult(value);
+    isRunning.current = false;
   }
   return (
     <>
       <div class="bar">
-        <button
-          type="button"
-          class="primary"
-          disabled={disabled}
-          aria-busy={state.isBusy}
-          onClick={() => state.isBusy || start()}
-        >
+        <button type="button" class="primary" disabled={disabled} aria-busy={state.isBusy} onClick={start}>
           Import
         </button>
         <CopyRequest call={() => callOf()} />

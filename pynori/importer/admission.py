@@ -1,0 +1,192 @@
+"""Decides what an import may write. It turns rows into the steps of a plan, and writes nothing itself.
+
+A row's document is admitted if its id is free, if the stored document is equal, or if this import has stored that
+document and nobody has changed it. `--replace` and `--merge` admit other documents too. Anything else is an *obstacle*,
+and one obstacle stops the whole import. Each step records the version that was seen, and its write fails on any other.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from pynori.documents.export.versions import is_archived
+from pynori.importer.contents import collection_of, content_digest, is_same_document, merged
+from pynori.importer.documents import DocumentMaker, Rejected
+from pynori.importer.extensions import as_line, conflict_version, extension_kind, owner_of
+from pynori.importer.ledger import Ledger, fingerprint
+from pynori.importer.options import ImportOptions
+from pynori.importer.plan import Step
+from pynori.importer.receipts import Receipts
+from pynori.importer.rejected import TableRow
+from pynori.importer.rows import Row, excerpt
+from pynori.importer.scratch import IdSet
+from pynori.importer.target import Stored, Target
+from pynori.text.filters import lower
+
+_REPLACING_EXTENSIONS = (b"Attachment", b"Counter", b"TimeSeries")
+
+
+class Obstacle(Enum):
+    """What stands in the way of a row. Each value words it, for a number of rows and an example."""
+
+    REPEATED = (
+        "{rows} would get the id of an earlier row, such as {example}; ids are case-insensitive. "
+        "Remove those rows, or use another --id-field or --new-ids."
+    )
+    SPELLING = (
+        "{rows} would get another spelling of a stored id, such as {example}; ids are case-insensitive. "
+        "Correct those ids, or use another --id-field or --new-ids."
+    )
+    COLLECTION = "{rows} would get the id of a document of another collection, such as {example}. Use --new-ids."
+    CONFLICT = "{rows} would overwrite a version that cannot be merged, such as {example}. Use --replace."
+    DIFFERENT = (
+        "{rows} would overwrite a stored document that differs, such as {example}. "
+        "Use --replace to replace it, --merge to keep the fields that the file lacks, or --new-ids to add the rows."
+    )
+    EXTENSION = (
+        "{rows} would overwrite an attachment, a counter or a time series that differs, such as one of {example}. "
+        "Use --replace or --merge."
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierRuns:
+    """What earlier runs of the same import have left behind."""
+
+    ledger: Ledger
+    receipts: Receipts
+    confirmed_count: int = 0  # the first rows, which need not be sent again
+    count_without_ledger: int = 0  # the first rows, whose ids the ledger lacks
+
+
+class Admission:
+    """Plans the rows of one import. Without a target, it finds only the obstacles within the file."""
+
+    def __init__(self, options: ImportOptions, target: Target | None, earlier: EarlierRuns, ids: IdSet) -> None:
+        self.maker = DocumentMaker(options)
+        self.replacing_count = 0  # rows whose stored document differs
+        self._options = options
+        self._target = target
+        self._earlier = earlier
+        self._ids = ids
+        self._row_count = 0
+        self._counts: Counter[Obstacle] = Counter()
+        self._examples: dict[Obstacle, str] = {}
+        # For each id that the file has in conflict and the database without: whether one of the versions is equal.
+        self._has_equal_version: dict[str, bool] = {}
+
+    def plan(self, rows: Sequence[Row]) -> list[Step]:
+        """Return a step for each of the next rows."""
+        steps = [self._step_of(index, row) for index, row in enumerate(rows, self._row_count)]
+        named = [step for step in steps if step.id and not step.reason]
+        is_repeated = self._ids.add([step.id for step in named])
+        for step, is_taken in zip(named, is_repeated, strict=True):
+            if is_taken:
+                self._refuse_repeated(step, rows[step.index - self._row_count])
+        self._row_count += len(rows)
+        if self._target is not None:
+            unique = [step for step, is_taken in zip(named, is_repeated, strict=True) if not is_taken]
+            for step, stored in zip(unique, self._target.stored([step.id for step in unique]), strict=True):
+                if stored is not None:
+                    self._compare(step, stored)
+            self._compare_extensions(self._target, [step for step in steps if step.extension and not step.reason])
+        return steps
+
+    def refusal(self) -> str:
+        """Return why the import must not begin, by the rows planned so far, or "" if it may."""
+        counts, examples = self._counts.copy(), dict(self._examples)
+        for id, has_equal_version in self._has_equal_version.items():
+            if not has_equal_version:
+                counts[Obstacle.CONFLICT] += 1
+                examples.setdefault(Obstacle.CONFLICT, excerpt(id))
+        return " ".join(
+            obstacle.value.format(rows=f"{count} row{'s' * (count > 1)}", example=examples[obstacle])
+            for obstacle, count in counts.items()
+        )
+
+    def _step_of(self, index: int, row: Row) -> Step:
+        step = Step(index, row.line, row.source or row.text, row.member_name)
+        if type(row) is TableRow:
+            step.table = row.table
+        step.extension = extension_kind(row.text)
+        if step.extension:
+            if self._options.new_ids or self._options.id_field is not None:
+                step.reason = "it refers to a document by id, but this import assigns new ids"
+            return step
+        try:
+            step.id, step.body = self.maker.make(row)
+        except Rejected as error:
+            step.reason = str(error)
+            return step
+        step.is_done = index < self._earlier.confirmed_count
+        if not step.id and index >= self._earlier.count_without_ledger:
+            step.mark = fingerprint(row)
+            step.id = self._earlier.ledger.claim(step.mark)
+        return step
+
+    def _refuse_repeated(self, step: Step, row: Row) -> None:
+        if row.key:  # The rows of a SQL table have different keys, and nobody could give them others.
+            step.reason = (
+                f"an earlier row has the id {excerpt(step.id)} too, and ids are case-insensitive. "
+                "Use --id-field or --new-ids."
+            )
+        else:
+            self._note(Obstacle.REPEATED, step, excerpt(step.id))
+
+    def _compare(self, step: Step, stored: Stored) -> None:
+        """Decide what becomes of a document whose id is taken."""
+        options = self._options
+        is_chosen = options.replace or options.merge
+        if stored.json is not None and lower(stored.collection) != collection_of(step.body):
+            step.reason = f"the id {excerpt(step.id)} belongs to a document of the collection '{stored.collection}'"
+            if not is_chosen:
+                self._note(Obstacle.COLLECTION, step, f"{excerpt(step.id)} of {excerpt(stored.collection)}")
+        elif step.is_done:
+            return
+        elif stored.id != step.id:
+            self._note(Obstacle.SPELLING, step, f"{excerpt(step.id)} for {excerpt(stored.id)}")
+        elif stored.json is None:
+            step.expected = None
+            self.replacing_count += 1
+            if not options.replace:
+                self._note(Obstacle.CONFLICT, step, excerpt(step.id))
+        else:
+            step.expected = stored.change_vector
+            self._compare_contents(step, stored.json)
+
+    def _compare_contents(self, step: Step, stored: bytes) -> None:
+        options, receipts = self._options, self._earlier.receipts
+        is_chosen = options.replace or options.merge
+        if options.merge:
+            step.body = merged(stored, step.body)
+        if is_same_document(stored, step.body):
+            step.is_done = is_archived(stored) or not is_archived(step.body)
+        elif not is_chosen and receipts.has_stored(step.id, content_digest(step.body)):
+            step.is_done = True  # The row is imported, and its document was edited afterwards.
+        else:
+            self.replacing_count += 1
+            if not is_chosen and not receipts.has_sent(step.id, content_digest(stored)):
+                self._note(Obstacle.DIFFERENT, step, excerpt(step.id))
+
+    def _compare_extensions(self, target: Target, steps: list[Step]) -> None:
+        """Find the attachments, counters, time series and versions in conflict that would overwrite something."""
+        if self._options.replace:
+            return
+        versions = list(
+            filter(None, (conflict_version(step.source) for step in steps if step.extension == b"Conflict"))
+        )
+        for (id, json), stored in zip(versions, target.stored([id for id, _ in versions]), strict=True):
+            if stored is not None and stored.json is not None:
+                is_equal = json != b"null" and is_same_document(stored.json, json)
+                self._has_equal_version[id] = self._has_equal_version.get(id, False) or is_equal
+        replacing = [step for step in steps if step.extension in _REPLACING_EXTENSIONS]
+        if replacing and not self._options.merge:
+            for position in target.differing_extensions([as_line(step.source) for step in replacing]):
+                self._note(Obstacle.EXTENSION, replacing[position], excerpt(owner_of(replacing[position].source)))
+
+    def _note(self, obstacle: Obstacle, step: Step, example: str) -> None:
+        self._counts[obstacle] += 1
+        self._examples.setdefault(obstacle, f"{example} (line {step.line})")
