@@ -207,6 +207,16 @@ class LinqMaps:
         return [linq_map.program for linq_map in maps]
 
 
+def _faulty_map(runner: ProgramRunner, maps: Sequence[str], sources: Sequence[str], realm: str) -> str:
+    """Return the first of some maps that does not compile on its own, or else the first of all."""
+    for text in maps if len(maps) > 1 else ():
+        try:
+            JavaScriptMap(runner, [text], sources, realm)
+        except JavaScriptError:
+            return text
+    return maps[0]
+
+
 class ScriptMaps:
     """Maps in JavaScript."""
 
@@ -215,7 +225,7 @@ class ScriptMaps:
         try:
             self._map = JavaScriptMap(runner, definition.maps, sources, realm)
         except JavaScriptError as error:
-            raise CompilationError(str(error), "Maps", definition.maps[0]) from None
+            raise CompilationError(str(error), "Maps", _faulty_map(runner, definition.maps, sources, realm)) from None
         self.source = self._map.source
         collections = self._map.collections
         self.collections = None if collections is None else tuple(collections)

@@ -5,7 +5,7 @@ Nothing is stored. The rows go through the same code as those of a real index, i
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import islice
@@ -25,6 +25,7 @@ from pynori.indexes.feeding import FeedResult, MapItem, collections_to_read, doc
 from pynori.indexes.maps import MapInput, Mapped, Maps
 from pynori.indexes.reducers import Reducer, make_reducer
 from pynori.indexes.static_feeder import in_parts
+from pynori.js.index_scripts import DYNAMIC_FIELDS, JavaScriptMap
 from pynori.letters import to_lower
 from pynori.text.filters import lower
 
@@ -47,12 +48,13 @@ class _Trial:
 
     maps: Maps
     reducer: Reducer | None
-    is_script: bool
+    script: JavaScriptMap | None  # the same maps, if they are in JavaScript
     documents: int = 0
     size_bytes: int = 0
     entries: list[dict[str, Any]] = field(default_factory=list)
     groups: dict[bytes, list[tuple[str, bytes]]] = field(default_factory=dict)  # (document, row) by key
     errors: list[dict[str, str]] = field(default_factory=list)
+    has_value: dict[str, bool] = field(default_factory=dict)  # by the name of each field that a map has returned
 
     def refuse(self, document: str, action: str, error: object) -> None:
         if len(self.errors) < SHOWN_MAX:
@@ -67,7 +69,39 @@ class _Trial:
             if isinstance(outcome, PynoriError):
                 self.refuse(document.id, "Map", outcome)
             else:
+                if self.script is None:
+                    self._note_declared_fields(outcome)
                 yield document.id, outcome
+        if self.script is not None:
+            self._note_script_fields(self.script, snapshot, collection, part)
+
+    def _note_fields(self, has_value: Mapping[str, bool]) -> None:
+        for name, is_there in has_value.items():
+            self.has_value[name] = is_there or self.has_value.get(name, False)
+
+    def _note_declared_fields(self, mapped: Mapped) -> None:
+        entries = [{name: value for name, value, _ in entry} for entry in mapped.entries]
+        entries += [msgspec.json.decode(self.shown(row)) for row in mapped.rows]
+        for entry in entries:
+            self._note_fields({name: entry.get(name) is not None for name in self.maps.declared_fields or ()})
+
+    def _note_script_fields(
+        self, script: JavaScriptMap, snapshot: DocumentSnapshot, collection: str, part: Sequence[MapInput]
+    ) -> None:
+        """Run the maps again for the names of their fields, since their entries lack those that are undefined."""
+
+        def load(id: str) -> bytes | None:
+            document = snapshot.get(id)
+            return None if document is None else document.json
+
+        of_extensions = collection if self.maps.source in KINDS else None
+        for outcome in script.map_batch([item.json for item in part], load, collection=of_extensions, only_names=True):
+            for entry in () if isinstance(outcome, PynoriError) else outcome.entries:
+                self._note_fields(msgspec.json.decode(entry))
+
+    def empty_fields(self) -> list[str]:
+        """Return the fields that were null or missing in every entry, which a misspelt name in a map causes."""
+        return sorted(name for name, is_there in self.has_value.items() if not is_there and name != DYNAMIC_FIELDS)
 
     def rows(self, id: str, mapped: Mapped) -> Iterator[tuple[bytes, bytes]]:
         for key, row in zip(self.reducer.keys(mapped.rows) if self.reducer else (), mapped.rows, strict=True):
@@ -88,7 +122,7 @@ class _Trial:
                 self.size_bytes += len(row)
 
     def shown(self, row: bytes) -> msgspec.Raw:
-        return msgspec.Raw(row if self.is_script else Document.from_bytes(row).to_json())
+        return msgspec.Raw(row if self.script else Document.from_bytes(row).to_json())
 
 
 def try_definition(definition: IndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
@@ -101,7 +135,11 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
     feeder = make_feeder(definition, database)
     maps = maps_for(definition, database)
     reducer = make_reducer(definition, maps, database.scripts, database.id) if definition.is_map_reduce else None
-    trial = _Trial(maps, reducer, is_script=definition.type.startswith("JavaScript"))
+    script = None
+    if definition.type.startswith("JavaScript"):
+        sources = tuple(definition.additional_sources.values())
+        script = JavaScriptMap(database.scripts, definition.maps, sources, database.id)
+    trial = _Trial(maps, reducer, script)
     is_complete = True
     with closing(database.snapshot()) as snapshot:
         collections = collections_to_read(feeder, snapshot)
@@ -123,7 +161,7 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
     groups = list(_reduce_groups(trial, reducer)) if reducer else None
     return {
         "Documents": trial.documents, "IsComplete": is_complete, "Entries": trial.entries, "Groups": groups,
-        "Errors": trial.errors,
+        "Errors": trial.errors, "EmptyFields": trial.empty_fields(),
     }  # fmt: skip
 
 

@@ -99,7 +99,7 @@ class JavaScriptMap:
 
     def map_batch(
         self, documents: Sequence[bytes], load: Load = load_nothing, *, collection: str | None = None,
-        name: str | None = None, value_of: Load | None = None,
+        name: str | None = None, value_of: Load | None = None, only_names: bool = False,
     ) -> list[MappedDocument | JavaScriptError]:  # fmt: skip
         """Run each document through the maps of its collection, and return the results or errors in order.
 
@@ -108,8 +108,11 @@ class JavaScriptMap:
         load: reads the documents that maps load, from the snapshot that is being indexed.
         collection, name: given for counters and time series, to choose the maps that apply to them.
         value_of: as in `call_all`.
+        only_names: an entry tells for each of its fields only whether it has a value, also for one that is undefined.
         """
         context = {"id": b"null", "collection": encode(collection), "name": encode(name)}
+        if only_names:
+            context["only_names"] = b"true"
         inputs = [Input({"self": document, **context}) for document in documents]
         outcomes = call_all(self._runner, self._program, inputs, load, value_of)
         return [

@@ -640,6 +640,9 @@ function completed(value, replace) {
   return value;
 }
 
+// For each field of an index entry, whether it has a value. JSON would leave out those that are undefined.
+const has_values = entry => Object.fromEntries(Object.entries(entry).map(([name, value]) => [name, (value ?? null) !== null]));
+
 // ---- kinds of programs
 
 const kinds = {
@@ -690,7 +693,7 @@ const kinds = {
           if (!maps_item(map, input)) continue;
           const made = map.run(map.source === 'Documents' ? prepared(input) : item(map.source, input.self));
           for (const entry of Array.isArray(made) ? made : [made])
-            if (entry !== null && typeof entry === 'object') entries.push(write(entry));
+            if (entry !== null && typeof entry === 'object') entries.push(write(input.only_names ? has_values(entry) : entry));
         }
         return '"entries":[' + entries.join(',') + ']';
       },

@@ -14,7 +14,7 @@ from pynori.errors import InvalidQuery
 from pynori.limits import RQL_SIZE_BYTES_MAX
 from pynori.rql.ast import Query, Source, SourceKind, included
 from pynori.rql.parser import Parser, parse_with_clause_starts
-from pynori.rql.reports import is_report
+from pynori.rql.reports import has_aggregate, is_report
 
 
 def outline(text: str) -> dict[str, Any]:
@@ -32,6 +32,7 @@ def outline(text: str) -> dict[str, Any]:
         "Kind": "Patch" if is_patch else "Query",
         "Projects": query.select is not None,
         "Groups": bool(query.group_by) or is_report(query),
+        "KeyPositions": _key_positions(query),
         "IsDistinct": query.select is not None and query.select.distinct,
         "Limits": query.skip is not None or query.take is not None,
         "Filters": query.filter is not None,
@@ -42,6 +43,12 @@ def outline(text: str) -> dict[str, Any]:
             "WithUpdate": None if is_patch or is_reshaped else _with_update(query, starts),
         },
     }
+
+
+def _key_positions(query: Query) -> list[int]:
+    """Return which of the fields of `select` name a group, as opposed to those that aggregate it."""
+    fields = query.select.fields if query.select is not None and query.group_by else ()
+    return [position for position, field in enumerate(fields) if not has_aggregate(field.expression)]
 
 
 def _source_as_json(source: Source) -> dict[str, Any]:

@@ -116,6 +116,8 @@ async def _try(orchestrator: Orchestrator) -> Response:
     def first_items(name: str) -> list[msgspec.Raw]:
         return [item for part in parts for item in msgspec.json.decode(part[name], type=list[msgspec.Raw])][:SHOWN_MAX]
 
+    with_entries = [part for part in parts if bytes(part["Entries"]) != b"[]"]
+    empty_fields = [set(msgspec.json.decode(part["EmptyFields"])) for part in with_entries]
     return json_response(
         {
             "Documents": sum(msgspec.json.decode(part["Documents"]) for part in parts),
@@ -123,6 +125,7 @@ async def _try(orchestrator: Orchestrator) -> Response:
             "Entries": first_items("Entries"),
             "Groups": None,
             "Errors": first_items("Errors"),
+            "EmptyFields": sorted(set.intersection(*empty_fields)) if empty_fields else [],
         }
     )
 
