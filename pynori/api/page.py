@@ -73,7 +73,8 @@ class Page(ThreadingTCPServer):
         if path in ("/certificates/whoami", "/alerts"):
             return {}
         if path == "/databases":
-            return {"Databases": [{"Name": backend.name, "State": "Online", "DocumentsCount": backend.count()}]}
+            entry = {"Name": backend.name, "State": "Online", "DocumentsCount": backend.count()}
+            return entry if "name" in query else {"Databases": [entry]}
         route = unquote(path).removeprefix(f"/databases/{backend.name}")
         if route == "/collections/stats":
             return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}

@@ -16,6 +16,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
+from tests.studio.response_types import ResponseTypes
 from tests.system.scenarios.scenario import Scenario
 
 WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
@@ -35,6 +36,7 @@ CACHE_AXE_COLORS = """() => {
     };
 }"""
 SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
+CHECKS_ALL_RESPONSES = bool(os.environ.get("PYNORI_RESPONSE_TYPES"))
 
 
 @pytest.fixture(scope="module")  # Playwright holds the thread's event loop while it runs
@@ -76,9 +78,21 @@ def watched_page(browser: Browser, **options: Any) -> Iterator[Page]:
     assert len(hosts) == 1
 
 
+@pytest.fixture(scope="module")
+def response_types(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ResponseTypes]:
+    """Afterwards, assert that the responses of the pages that it has watched have the types that the Studio expects."""
+    types = ResponseTypes(tmp_path_factory.mktemp("response-types"))
+    yield types
+    if mismatches := types.mismatches():
+        pytest.fail("\n".join(mismatches), pytrace=False)
+
+
 @pytest.fixture
-def page(browser: Browser) -> Iterator[Page]:
+def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
+    """A watched page. The types of its responses are checked if the test uses `response_types`."""
     with watched_page(browser) as watched:
+        if CHECKS_ALL_RESPONSES or "response_types" in request.fixturenames:
+            request.getfixturevalue("response_types").watch(watched.context)
         yield watched
 
 

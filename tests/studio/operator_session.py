@@ -122,9 +122,9 @@ class Person:
         menu(self.page, "Databases")
         press(self.page, "Create database")
         fill(self.page, Name=database)
-        if factor:
-            self.page.get_by_label("Replication factor").select_option(str(factor))
-        if factor or on:  # The scenarios write in a minority, and make conflicts.
+        if factor or on:
+            self.page.get_by_label("Replication factor").select_option(str(factor or len(on)))
+            # The scenarios write in a minority, and make conflicts.
             self.page.get_by_role("dialog").get_by_label("Consistency").select_option("Eventual")
         for tag in on:
             self.page.get_by_label(f"On node {tag}").check()

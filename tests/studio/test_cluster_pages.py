@@ -226,6 +226,9 @@ def test_everyday_jobs(page: Page, cluster: Scenario, database: str, outsider: s
     keys.use("button", "Resolve and save")
     until(lambda: cluster.field(2, database, "users/1", "Name") == "Written on 2")
     assert keys.uses == 4
+    visit(page, cluster.url(1), "databases/conflicts", database=database, view="Resolved")
+    expect(row(page, "users/1")).to_have_count(1)
+    until(lambda: len(cluster.ask(2, "GET", f"/databases/{database}/revisions/resolved")["Results"]) == 1)
 
     keys.begin(start)
     keys.use("link", "Cluster")
@@ -262,12 +265,16 @@ def test_a_replicated_database_is_strong_and_can_be_converted(page: Page, cluste
     expect(page.get_by_role("dialog").get_by_label("Consistency")).to_have_value("Strong")
     for tag in "AB":
         page.get_by_label(f"On node {tag}").check()
+    press(page.get_by_role("dialog"), "Create")
+    expect(page.get_by_role("alert")).to_contain_text("The replication factor is 3, but 2 nodes are ticked")
+    assert "Ledger" not in cluster.ask(1, "GET", "/databases?namesOnly=true")["Databases"]
+    page.get_by_label("Replication factor").select_option("2")
     confirm(page, "Create")
     visit(page, cluster.url(1), "databases/group", database="Ledger")
     section = page.get_by_role("region", name="Strong consistency")
     expect(section).to_contain_text("Node C is the witness")
     cluster.put(1, "Ledger", "users/1", {"Name": "Ada"})
-    expect(section.get_by_role("row")).to_contain_text(
+    expect(page.get_by_role("region", name="Members of the strong database").get_by_role("row")).to_contain_text(
         [re.compile(r"A \(leader\)ready\s*none"), re.compile(r"Bready\s*none")]
     )
     expect(page.get_by_role("button", name="Pause replication")).to_have_count(0)
@@ -276,5 +283,11 @@ def test_a_replicated_database_is_strong_and_can_be_converted(page: Page, cluste
     confirm(page, "Convert to eventual")
     expect(page.get_by_role("heading", name="Eventual consistency")).to_be_visible()
     expect(row(page, "A → B")).to_contain_text("connected")
+
+    press(page, "Convert to strong")  # and somebody else converts while the dialog is open
+    cluster.ask(1, "POST", "/admin/databases/consistency?name=Ledger&mode=strong")
+    expect(page.locator("#consistency")).to_have_text("Strong consistency")
+    press(page.get_by_role("dialog"), "Convert to strong")
+    expect(page.get_by_role("dialog")).to_contain_text("It is already strong")
     page.goto("about:blank")
     cluster.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": ["Ledger"], "HardDelete": True})

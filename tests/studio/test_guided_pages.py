@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from playwright.sync_api import Browser, Page, Route, expect
+from playwright.sync_api import Browser, Page, expect
 
 import pynori
 from pynori import Migration, Rename
@@ -73,19 +73,6 @@ def test_search_unique_fields_and_migrations(page: Page, studio_url: str) -> Non
     menu(page, "Migrations")
     expect(main(page).get_by_role("link")).to_have_text([MARKUP, "People", "begun", "People"])
     expect(main(page).locator(".badge")).to_have_text(["finished", "unfinished"])
-
-
-def test_a_search_works_with_a_holder_that_cannot_ignore_accents(page: Page, studio_url: str) -> None:
-    def refuse(route: Route) -> None:
-        if "unaccented(" in route.request.post_data:
-            route.fulfill(status=500, json={"Message": "unaccented() is not a condition; did you mean lucene()?"})
-        else:
-            route.continue_()
-
-    page.route("**/queries/page", refuse)
-    page.goto(studio_url)
-    click(page, "People 3")
-    find(page, "alvarez", ["people/2"])
 
 
 def test_nested_values_and_line_breaks_are_readable(page: Page, studio_url: str) -> None:

@@ -1,14 +1,15 @@
 """Drives the Studio's index pages in a browser, against a real server."""
 
 import json
+import re
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.studio.conftest import MARKUP, check_accessibility, click, confirm, press, visit, write
+from tests.studio.conftest import MARKUP, check_accessibility, click, confirm, editor, press, put_notes, visit, write
 from tests.system.scenarios.scenario import Scenario
 
-pytestmark = pytest.mark.usefixtures("refusals")
+pytestmark = pytest.mark.usefixtures("refusals", "response_types")
 BY_CITY = (
     "map('Users', u => { if (!u.Address) throw new Error('homeless'); return { City: u.Address.City, Count: 1 } })"
 )
@@ -93,3 +94,51 @@ def test_an_automatic_index(page: Page, scenario: Scenario, shop: str) -> None:
     page.get_by_label("Field").select_option("Category")
     click(page, "categories/2-a")
     expect(page.get_by_role("status")).to_contain_text("1 result")
+
+
+def test_the_editor_shows_where_a_map_is_wrong(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
+    refusals |= {500}  # of the map that does not compile
+    put_notes(scenario, db, [("notes/1", {"Text": "tea"})])
+    main = page.get_by_role("main")
+    visit(page, scenario.url(1), "databases/indexes/edit", database=db)
+    page.get_by_label("Name").fill("Texts")
+    press(page, "Add map")
+    write(page, "Map 2", "map('Notes', n => ({\n  Text: n.Text +* 2 }))")
+    press(page, "Save")
+    expect(main.get_by_role("alert")).to_contain_text("SyntaxError")
+    expect(editor(page, "Map 2").locator(".cm-lintRange-error")).to_have_text("*")
+    expect(editor(page, "Map").locator(".cm-lintRange-error")).to_have_count(0)
+
+    write(page, "Map 2", "map('Notes', n => ({ Text: n.Text, Other: n.Txet }))")
+    press(page, "Test")
+    expect(main.locator(".note.warning")).to_have_text(re.compile("^The field Other never has a value"))
+    expect(main.get_by_role("alert")).to_have_count(0)
+    expect(page.locator(".cm-lintRange-error")).to_have_count(0)
+    press(page, "Remove map")
+    write(page, "Map", "from n in docs.Notes select new { n.Text, n.Txet }")
+    press(page, "Test")
+    expect(main.locator(".note.warning")).to_have_text(re.compile("^The field Txet never has a value"))
+
+
+def test_a_change_that_fails_leaves_the_working_index(page: Page, scenario: Scenario, db: str) -> None:
+    put_notes(scenario, db, [("notes/1", {"Text": "tea"})])
+    working = {"Name": "Texts", "Maps": ["map('Notes', n => ({ Text: n.Text }))"]}
+    scenario.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [working]})
+    query = {"Query": "from index Texts where Text = 'tea'", "WaitForNonStaleResults": True}
+    assert scenario.ask(1, "POST", f"/databases/{db}/queries", query)["TotalResults"] == 1
+    visit(page, scenario.url(1), "databases/indexes/edit", database=db, name="Texts")
+    write(page, "Map", "map('Notes', n => ({ Text: JSON.parse(n.Text) }))")
+    press(page, "Save")
+    expect(page.get_by_role("main")).to_contain_text("goes on serving queries, because its replacement has failed")
+    assert scenario.ask(1, "POST", f"/databases/{db}/queries", query)["TotalResults"] == 1
+
+
+def test_the_name_of_an_automatic_index_takes_one_line(page: Page, scenario: Scenario, db: str) -> None:
+    fields = [f"Field{number}" for number in range(16)]
+    put_notes(scenario, db, [("notes/1", dict.fromkeys(fields, 1))])
+    query = "from Notes where " + " and ".join(f"{field} = 1" for field in fields)
+    name = scenario.ask(1, "POST", f"/databases/{db}/queries", {"Query": query})["IndexName"]
+    visit(page, scenario.url(1), "databases/indexes", database=db)
+    link = page.get_by_title(name)
+    expect(link).to_contain_text("Auto/Notes/By")
+    assert link.evaluate("(link) => link.getClientRects().length") == 1

@@ -45,3 +45,16 @@ def test_a_chart_has_the_entries_of_every_width(page, scenario, db):
     expect(choice.get_by_role("option")).to_have_text(["Values 1", "Values 2"])
     choice.select_option("Values 2")
     expect(page.get_by_role("main")).to_contain_text("Rows without a number in Values 2: 1.")
+
+
+def test_groups_are_charted_by_all_their_keys(page, scenario, db):
+    days = ("2023-12-01", "2024-01-05", "2024-01-06", "2024-01-07")
+    put_notes(scenario, db, [(day, {"At": f"{day}T00:00:00Z", "Sum": 2 if day == days[-1] else 1}) for day in days])
+    visit(page, scenario.url(1), "databases/query", database=db)
+    keys = "year(At) as Year, month(At) as Month"
+    run_query(page, f"from Notes group by year(At), month(At) select {keys}, count() as N, avg(Sum) as Mean")
+    expect(page.get_by_role("cell", name="1.3333…", exact=True)).to_be_visible()
+    click(page, "Chart")
+    chart = page.get_by_role("region", name="N by Year, Month")
+    expect(chart.locator("bdi")).to_have_text(["2023, 12", "2024, 1"])
+    expect(chart.locator(".number")).to_have_text(["1", "3"])

@@ -19,8 +19,11 @@ export async function watchConnection(): Promise<never> {
   for (let isFirst = true; ; isFirst = false) {
     if (isFirst || !document.hidden) {
       const call = { path: isEmbedded.value ? "build/version" : "health", acceptedStatus: 503 };
-      const { value, isUnreachable } = await ask<Health>(call, AbortSignal.timeout(PATIENCE_MS));
-      if (value?.problems) health.value = value; // a server that is stopping responds with an error
+      const { value, isUnreachable } = await ask<Health | { PynoriVersion: string } | { Message: string }>(
+        call,
+        AbortSignal.timeout(PATIENCE_MS),
+      );
+      if (value && "problems" in value) health.value = value; // a server that is stopping responds with an error
       if (!isUnreachable && !isConnected.value) refresh();
       isConnected.value = !isUnreachable;
     }

@@ -73,3 +73,9 @@ export function exactLocalTime(utc: string): string {
   const fraction = /\.\d*[1-9]/.exec(utc)?.[0] ?? "";
   return toLocalInput(+dateOf(utc)).replace("T", " ") + fraction;
 }
+
+const INDEX_NAME_LENGTH_MAX = 48;
+
+/** Cuts the name of an automatic index, which lists all its fields, to one line. */
+export const shortIndexName = (name: string) =>
+  name.startsWith("Auto/") && name.length > INDEX_NAME_LENGTH_MAX ? `${name.slice(0, INDEX_NAME_LENGTH_MAX)}…` : name;

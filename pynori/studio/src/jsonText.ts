@@ -7,13 +7,34 @@ export interface Mark {
   message: string;
 }
 
-/** Returns the first syntax error of a JSON text, or undefined if the text is valid. */
+/** Returns the first error of a JSON text, or undefined if it is valid. A repeated name is one, since it loses a value. */
 export function jsonProblem(text: string): Mark | undefined {
   try {
     JSON.parse(text);
   } catch (error) {
     const { message } = error as Error;
     return { from: errorPosition(text), message };
+  }
+  return repeatedName(text);
+}
+
+/** Finds the first name that an object of a valid text has twice. */
+function repeatedName(text: string): Mark | undefined {
+  const openObjects: Set<string>[] = [];
+  let previous = { token: "", from: 0 };
+  for (const [token, from] of tokensOf(text)) {
+    if (token === "{") openObjects.push(new Set());
+    if (token === "}") openObjects.pop();
+    if (token === ":") {
+      const name: string = JSON.parse(previous.token);
+      const names = openObjects.at(-1)!;
+      if (names.has(name)) {
+        const message = `The name ${previous.token} appears twice in one object`;
+        return { from: previous.from, to: previous.from + previous.token.length, message };
+      }
+      names.add(name);
+    }
+    previous = { token, from };
   }
 }
 

@@ -131,8 +131,8 @@ function Studio({ version }: { version?: string }) {
 
 /** Asks the server which certificate or token the browser has presented, and stores it in `caller`. */
 async function identify() {
-  const { value } = await ask<Caller | null>({ path: "certificates/whoami" });
-  if (value?.SecurityClearance) caller.value = value;
+  const { value } = await ask<Caller | Record<string, never> | null>({ path: "certificates/whoami" });
+  if (value?.SecurityClearance) caller.value = value as Caller; // an embedded database sends {}
 }
 
 /**

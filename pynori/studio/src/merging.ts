@@ -1,4 +1,5 @@
 // Merges versions of a JSON text member by member. It works on text, so that digits and the order of members stay.
+import { align, isReplaced } from "./alignment";
 import { itemsOf, membersOf, objectOf, pretty } from "./jsonText";
 
 export interface Merge {
@@ -28,18 +29,18 @@ function itemsByKey(text: Text, itemKey: string): Members | undefined {
 }
 
 /** Returns the items of the first array, and then those of the others that it lacks or has less often. */
-function unite([first, ...others]: string[]): string {
-  const items = itemsOf(first);
+function unite([first, ...others]: string[][]): string[] {
+  const items = [...first];
   for (const other of others) {
     const unmatched = new Map<string, number>();
     for (const item of items) unmatched.set(item, (unmatched.get(item) ?? 0) + 1);
-    for (const item of itemsOf(other)) {
+    for (const item of other) {
       const count = unmatched.get(item) ?? 0;
       if (count) unmatched.set(item, count - 1);
       else items.push(item);
     }
   }
-  return `[${items}]`;
+  return items;
 }
 
 /** Merges valid JSON texts. Without a base, every member is kept, and arrays are united. */
@@ -53,6 +54,23 @@ export function mergeTexts(versions: string[], { base, itemKey }: Options = {}):
       const text = mergeValue(texts, before?.get(name), path ? `${path}.${name}` : name);
       return text === undefined ? [] : [[name, text]];
     });
+  }
+
+  /** Merges the edits, insertions and deletions of items. It returns undefined if the items cannot be told apart. */
+  function mergeItems(all: string[][], before: string[], path: string): string[] | undefined {
+    const alignments = all.flatMap((items) => align(before, items) ?? []);
+    if (alignments.length < all.length) return undefined;
+    const insertedAt = (index: number) => unite(alignments.map(({ inserted }) => inserted[index]));
+    const merged = before.flatMap((original, index) => {
+      const texts = alignments.map(({ kept }) => kept[index]);
+      const changed = [...new Set(texts.filter((text) => text !== original))];
+      // An edit of an item must not be applied to the different thing that has taken its place.
+      const isClash = changed.length > 1 && changed.some((text) => text && isReplaced(original, text));
+      if (isClash) clashes.push(`${path}[${index}]`);
+      const item = isClash ? changed[0] : mergeValue(texts, original, `${path}[${index}]`);
+      return item === undefined ? insertedAt(index) : [...insertedAt(index), item];
+    });
+    return [...merged, ...insertedAt(before.length)];
   }
 
   function mergeValue(texts: Text[], before: Text, path: string): Text {
@@ -72,8 +90,11 @@ export function mergeTexts(versions: string[], { base, itemKey }: Options = {}):
     if (lists.every((list) => list !== undefined)) {
       return `[${mergeMembers(lists, itemsByKey(before, itemKey!), path).map(([, item]) => item)}]`;
     }
+    const arrays = changed.every((text) => text?.[0] === "[") ? (changed as string[]).map(itemsOf) : undefined;
+    const items = arrays && before?.[0] === "[" ? mergeItems(arrays, itemsOf(before), path) : undefined;
+    if (items) return `[${items}]`;
     clashes.push(path);
-    return base === undefined && changed.every((text) => text?.[0] === "[") ? unite(changed as string[]) : changed[0];
+    return base === undefined && arrays ? `[${unite(arrays)}]` : changed[0];
   }
 
   return { text: mergeValue(versions.map(pretty), base && pretty(base), "") ?? "{}", clashes };

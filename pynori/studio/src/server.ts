@@ -33,12 +33,24 @@ export interface Answer<Value> {
   isUnreachable?: boolean;
   status?: number;
   headers?: Headers;
+  /** The part of an index definition that does not compile, and its text or a line of it. */
+  faultyPart?: { property: string; text: string };
+}
+
+/** The body of an error. */
+interface Refusal {
+  Message?: string;
+  IndexDefinitionProperty?: string;
+  ProblematicText?: string;
 }
 
 export interface Database {
   Name: string;
   State: string;
-  LoadError?: string;
+  /** What the database lacks, if its state is degraded, partly online or unavailable. */
+  Condition?: string | null;
+  IsHere?: boolean;
+  LoadError?: string | null;
   Disabled?: boolean;
   IsEncrypted?: boolean;
   Consistency?: string;
@@ -176,9 +188,11 @@ export async function askOnce<Value>(call: Call, abort?: AbortSignal): Promise<A
     const { headers } = response;
     if (response.ok || status === call.acceptedStatus)
       return { status, headers, value: (await readBody(response, call.as)) as Value };
-    const refusal: { Message?: string } | null = await response.json().catch(() => null);
+    const refusal: Refusal | null = await response.json().catch(() => null);
     if (!refusal && GATEWAY_STATUSES.includes(status)) return gone();
-    return { status, headers, error: refusal?.Message || `The server responded with status ${status}.` };
+    const { Message, IndexDefinitionProperty: property, ProblematicText: text } = refusal ?? {};
+    const faultyPart = property && text ? { property, text } : undefined;
+    return { status, headers, faultyPart, error: Message || `The server responded with status ${status}.` };
   } catch {
     if (status && !GATEWAY_STATUSES.includes(status))
       return { status, error: `The response, with status ${status}, cannot be read.` };

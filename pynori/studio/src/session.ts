@@ -8,7 +8,7 @@ export interface Caller {
   Thumbprint?: string;
   TokenId?: string;
   SecurityClearance: string;
-  NotAfter: string | null;
+  NotAfter?: string | null;
   Permissions?: Record<string, string>;
 }
 

@@ -95,3 +95,28 @@ test("united arrays keep repeated items, whichever version is the latest", () =>
   assert.deepEqual(united("[50, 50]", "[50]"), [50, 50]);
   assert.deepEqual(united("[1, 3, 3]", "[1, 1, 2]", "[2, 2, 3]"), [1, 3, 3, 1, 2, 2]);
 });
+
+test("a merge with a base keeps both edits of one array", () => {
+  const merged = (base: unknown, ...versions: unknown[]) => {
+    const texts = versions.map((version) => JSON.stringify({ L: version }));
+    const { text, clashes } = mergeTexts(texts, { base: JSON.stringify({ L: base }) });
+    return [JSON.parse(text).L, ...clashes];
+  };
+  const line = (Product: string, Quantity = 1, Price = 5) => ({ Product, Quantity, Price });
+  const [a, b, c] = ["a", "b", "c"].map((product) => line(product));
+  assert.deepEqual(merged([a, b], [line("a", 2), b], [a, line("b", 3)]), [[line("a", 2), line("b", 3)]]);
+  assert.deepEqual(merged([a], [line("a", 2)], [line("a", 1, 9)]), [[line("a", 2, 9)]]);
+  assert.deepEqual(merged([a, b], [b, c], [a, line("b", 3)]), [[line("b", 3), c]]);
+  assert.deepEqual(merged([a, b], [line("b", 2)], [a, line("b", 1, 9)]), [[line("b", 2, 9)]]);
+  assert.deepEqual(merged([a], [a, b], [a, c]), [[a, b, c]]);
+  assert.deepEqual(merged([0, 0, 0, 0], [1, 0, 0, 1], [0, 2, 0, 0]), [[1, 2, 0, 1]]);
+  assert.deepEqual(merged([1, 2], [8, 2], [9, 2]), [[8, 2], "L[0]"]);
+  assert.deepEqual(merged([a, b], [b], [line("a", 2), b]), [[b], "L[0]"]);
+  assert.deepEqual(merged([a], [line("a", 2)], [line("x", 7, 7)]), [[line("a", 2)], "L[0]"]);
+  assert.deepEqual(merged([a, b, c], [c, a, b], [a, b, line("c", 2)]), [[c, a, b], "L"]);
+});
+
+test("a name that an object has twice is an error", () => {
+  assert.equal(jsonProblem('{"a": {"a": 1, "b": ["a", "a"]}, "b": [{"a": 1}, {"a": 2}]}'), undefined);
+  assert.equal(jsonProblem('{"a": {"b": 1}, "\\u0061": 2}')?.from, 16);
+});

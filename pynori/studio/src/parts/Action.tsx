@@ -19,9 +19,13 @@ interface ActionProps<Value> extends FormProps<Value> {
   isWide?: boolean;
 }
 
-export function Action<Value>(props: ActionProps<Value>) {
-  const { label, title, call, onDone, done } = props;
+export function Action<Value>(latest: ActionProps<Value>) {
   const [isActive, setActive] = useState(false);
+  // A poll may turn the button into another one, such as its opposite. An open dialog remains the one that was opened.
+  const kept = useRef(latest);
+  if (!isActive || latest.label === kept.current.label) kept.current = latest;
+  const props = kept.current;
+  const { label, title, call, onDone, done } = props;
   // A condition is about what the user saw before opening the dialog, so it must not follow the page's polling.
   const callWhenOpened = useRef(call);
   if (!isActive || !props.ifOutdated) callWhenOpened.current = call;

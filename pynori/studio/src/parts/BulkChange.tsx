@@ -93,8 +93,23 @@ function describePart(processed: number): string {
   return `It had already processed ${counted(processed, "document")}. Those changes stay. A patch that is run again may change them twice.`;
 }
 
+interface BulkResult {
+  /** The documents that matched. */
+  Total: number;
+  /** Only a patch has it. */
+  Changed?: number;
+  /** The documents that were gone before a deletion reached them. */
+  Skipped?: number;
+}
+
+function describeResult({ Total, Changed, Skipped }: BulkResult): string {
+  const matched = counted(Total, "document");
+  if (Changed !== undefined && Changed < Total) return `${matched} matched, and ${count(Changed)} changed`;
+  return Skipped ? `${matched} matched, of which ${count(Skipped)} had already gone` : matched;
+}
+
 export const BulkOperation = ({ database, id, label }: { database: string; id: number; label: string }) => (
-  <Operation<{ Total: number }> id={id} database={database} label={label} describePart={describePart}>
-    {({ Total }) => `${label} is complete: ${counted(Total, "document")}.`}
+  <Operation<BulkResult> id={id} database={database} label={label} describePart={describePart}>
+    {(result) => `${label} is complete: ${describeResult(result)}.`}
   </Operation>
 );

@@ -1,6 +1,6 @@
 // A form that sends one request. What is typed into it counts as unsaved work until that request succeeds.
 
-import type { ComponentChildren } from "preact";
+import { type ComponentChildren, createContext } from "preact";
 import { useCallback, useContext, useLayoutEffect, useState } from "preact/hooks";
 import { route } from "../route";
 import type { Answer, Call } from "../server";
@@ -12,6 +12,9 @@ import { Frozen } from "./Frozen";
 import { announce, announceFailure, perform } from "./performing";
 
 const CONDITION_STATUSES = [409, 412];
+
+/** Removes the error of the enclosing form. A further button calls it before it shows a newer outcome. */
+export const ForgetError = createContext(() => {});
 
 export interface FormProps<Value> {
   /** The text of its button. */
@@ -117,7 +120,9 @@ export function Form<Value>(props: FormProps<Value>) {
         <button type="submit" class={kind} disabled={isHeld}>
           {label}
         </button>
-        {props.buttons}
+        <ForgetError.Provider value={() => setState(({ isBusy }) => ({ isBusy }))}>
+          {props.buttons}
+        </ForgetError.Provider>
         {cancel && (
           <button type="button" onClick={cancel}>
             Cancel

@@ -1,6 +1,7 @@
 // The test button of an editor, and the result of its last run.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Answer, bodyOf, type Call } from "../server";
+import { ForgetError } from "./Form";
 import { perform } from "./performing";
 
 /** Returns a string that changes whenever the request does. */
@@ -25,7 +26,8 @@ export function useTest<Value>(label: string, call: () => Call) {
   // The result appears below the button, so the button is scrolled to the middle when a run ends.
   useEffect(() => void (answer && !isBusy && button.current?.scrollIntoView({ block: "center" })), [answer]);
   const isOutdated = answer !== undefined && !isBusy && requestOf(call) !== run.request;
-  async function start() {
+  async function start(forgetError: () => void) {
+    forgetError();
     setAnswer({});
     setRun({ count: run.count + 1, request: requestOf(call) });
     try {
@@ -39,9 +41,13 @@ export function useTest<Value>(label: string, call: () => Call) {
     runCount: run.count,
     button: (
       <>
-        <button ref={button} type="button" aria-busy={isBusy} onClick={() => isBusy || start()}>
-          {label}
-        </button>
+        <ForgetError.Consumer>
+          {(forgetError) => (
+            <button ref={button} type="button" aria-busy={isBusy} onClick={() => isBusy || start(forgetError)}>
+              {label}
+            </button>
+          )}
+        </ForgetError.Consumer>
         {isOutdated && <span class="badge warning">The result is from before your last change</span>}
       </>
     ),

@@ -121,7 +121,7 @@ export function useIsId(): (text: string) => boolean {
   }, [names.join("/")]);
 }
 
-export const Problem = ({ error }: { error?: string }) =>
+export const Problem = ({ error }: { error?: string | null }) =>
   error ? (
     <pre class="error" role="alert">
       {error}

@@ -3,6 +3,7 @@ import { isTimestamp, typeOf } from "../fields";
 import { dateOf } from "../format";
 import {
   compareNumbers,
+  ExactNumber,
   isNumber,
   type Json,
   type JsonObject,
@@ -18,6 +19,8 @@ const WIDTH_MAX = 36; // characters
 const CONTENT_WIDTH_MAX = 56;
 const HALF_CHARACTER_AT_END = /[\ud800-\udbff]$/; // the first half of a surrogate pair
 const WHOLE_SECONDS = /^(\d{4}-\d\d-\d\dT[\d:]{8})\.0+(Z?)$/;
+// A fraction with over 20 digits, as a division leaves it. Its first four significant ones are captured.
+const LONG_FRACTION = /^(?=[^.]*\.\d{21})(-?(?:0\.0*|\d+\.)\d{4})\d+$/;
 // Emoji are joined and styled by invisible characters, which are left alone there.
 const INVISIBLE =
   /(?![ \n])(?!(?<=\p{Emoji}\p{VS}?)(?:\u200d(?=\p{Extended_Pictographic})|\p{VS})(?<![ -~]\p{VS}(?!\u20e3)))[\p{Cc}\p{Cs}\p{Z}\p{DI}]/gu;
@@ -53,6 +56,7 @@ const needsQuotes = (text: string) => LOOKS_DIFFERENT.test(text) || text.search(
  * the value's JSON, except that a string has quotes only where it could be misread without them.
  */
 export function textOf(value: Json | undefined): string {
+  if (value instanceof ExactNumber) return shorten(value.text.replace(LONG_FRACTION, "$1…"), CELL_LENGTH_MAX);
   return textWithin(value, CELL_LENGTH_MAX);
 }
 

@@ -5,7 +5,8 @@ import { Action } from "../../parts/Action";
 import { Badge } from "../../parts/display";
 import { List } from "../../parts/List";
 import { useSteady } from "../../parts/steady";
-import { POLL_MS, pathOf, useAnswer } from "../../server";
+import { type Database, POLL_MS, pathOf, useAnswer } from "../../server";
+import { may } from "../../session";
 
 type Mode = "Strong" | "Eventual";
 
@@ -34,12 +35,13 @@ function Convert({ database, status }: { database: string; status: Status }) {
   const mode = status.Wanted === "Strong" ? "Eventual" : "Strong";
   const cancels = mode === status.Consistency;
   return (
-    <Action
+    <Action<{ WasWanted: boolean }>
       label={cancels ? "Cancel the conversion" : `Convert to ${mode.toLowerCase()}`}
       needs="operator"
       title={`Give ${database} ${mode.toLowerCase()} consistency`}
       done={cancels ? "The conversion is cancelled." : "The conversion has begun."}
       call={{ method: "POST", path: pathOf(PATH, { name: database, mode }) }}
+      check={({ WasWanted }) => WasWanted && `It is already ${mode.toLowerCase()}, or is being converted to that.`}
     >
       <p>{MEANINGS[mode]}</p>
       {!cancels && <p class="quiet">The database stays in use, but its writes wait during the last step.</p>}
@@ -50,7 +52,7 @@ function Convert({ database, status }: { database: string; status: Status }) {
   );
 }
 
-function Voters({ status }: { status: Status }) {
+export function Voters({ status }: { status: Status }) {
   return (
     <List
       label="Members of the strong database"
@@ -74,17 +76,27 @@ function Voters({ status }: { status: Status }) {
   );
 }
 
-export function Consistency({ database }: { database: string }) {
-  const status = useSteady(useAnswer<Status>({ path: pathOf(PATH, { name: database }) }, POLL_MS).value);
-  if (!status) return null;
+/** Polls the status of a database, if one is given and the user may see it. */
+export function useConsistency(database?: string): Status | undefined {
+  const call = database && may("operator") ? { path: pathOf(PATH, { name: database }) } : undefined;
+  return useSteady(useAnswer<Status>(call, POLL_MS).value);
+}
+
+/** Shows the mode and the leader in a few lines, so that they fit above the list of nodes. */
+export function Consistency({ group, status }: { group: Database; status: Status }) {
   const stopped = status.Shards?.filter((shard) => !shard.HasMajority).map((shard) => shard.Number);
+  // Voters that run may still fail to agree on a leader, which the condition of the database does not tell.
+  const isStated = Boolean(group.Condition) && group.State !== "degraded";
   return (
-    <section class="stack" aria-labelledby="consistency">
-      <h2 id="consistency">{status.Consistency} consistency</h2>
-      <p>
+    <section class="box" aria-labelledby="consistency">
+      <div class="bar">
+        <h2 id="consistency">{status.Consistency} consistency</h2>
+        <span class="grow">{status.Leader && `Node ${status.Leader} leads.`}</span>
+        {!group.Name.includes("$") && <Convert database={group.Name} status={status} />}
+      </div>
+      <p class="quiet">
         {MEANINGS[status.Consistency]}
         {status.Witness && ` Node ${status.Witness} is the witness: it votes, but has no documents.`}
-        {status.Witness && status.Witness === status.Leader && " It leads at present."}
       </p>
       {!!status.Joining?.length && (
         <p class="note">
@@ -92,7 +104,7 @@ export function Consistency({ database }: { database: string }) {
           {status.Voters?.join(", ")}.
         </p>
       )}
-      {status.HasMajority === false && (
+      {status.HasMajority === false && !isStated && (
         <p class="error">
           {stopped ? `Shard ${stopped.join(", ")}` : "The database"} has no majority, and refuses requests.
         </p>
@@ -102,12 +114,6 @@ export function Consistency({ database }: { database: string }) {
           It is being converted to {status.Wanted.toLowerCase()} consistency
           {status.WaitsFor ? `, and waits: ${status.WaitsFor}` : "."}
         </p>
-      )}
-      {status.Consistency === "Strong" && !status.Shards && <Voters status={status} />}
-      {!database.includes("$") && (
-        <div>
-          <Convert database={database} status={status} />
-        </div>
       )}
     </section>
   );

@@ -9,9 +9,9 @@ import { useSteady } from "../../parts/steady";
 import { link } from "../../route";
 import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { refusalToDelete } from "../start/state";
+import { Condition, refusalToDelete } from "../start/state";
 import type { Task } from "../tasks/kinds";
-import { Consistency } from "./Consistency";
+import { Consistency, useConsistency, Voters } from "./Consistency";
 import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
@@ -332,8 +332,8 @@ export function Group({ database }: { database: string }) {
     .filter((tag) => group && !(tag in group.NodesTopology.Status))
     .toSorted();
   const isDown = (tag: string) => cluster?.Status[tag]?.Connected === false;
-  const isStrong = group?.Consistency === "Strong";
-  if (group?.IsSharded) return <Shards database={database} />;
+  const consistency = useConsistency(group && !group.IsSharded ? database : undefined);
+  if (group?.IsSharded) return <Shards group={group} />;
   return (
     <>
       <Heading title="Group" note="The nodes that hold this database. Clients prefer the first member.">
@@ -360,6 +360,8 @@ export function Group({ database }: { database: string }) {
           </Action>
         )}
       </Heading>
+      {group && <Condition database={group} />}
+      {group && consistency && <Consistency group={group} status={consistency} />}
       {group && cluster && !free.length && nodesOf(group).length < 2 && may("clusterAdmin") && (
         <p class="note">
           The database has no replica. <a href={link("cluster", {})}>Add a node to the cluster</a>, then add it here.
@@ -368,11 +370,10 @@ export function Group({ database }: { database: string }) {
       {cluster && !cluster.Leader && cluster.CurrentState !== "Passive" && (
         <p class="error">
           The <a href={link("cluster", {})}>cluster</a> has no leader, so the roles below cannot change.
-          {!isStrong && " The nodes that run still read and write."}
         </p>
       )}
       <Loaded answer={answer}>{(loaded) => <Topology group={loaded} instances={instances} isDown={isDown} />}</Loaded>
-      {group && may("operator") && <Consistency database={database} />}
+      {consistency?.Consistency === "Strong" && <Voters status={consistency} />}
       {may("operator") && <Decisions database={database} />}
     </>
   );

@@ -22,8 +22,8 @@ const HUES = [150, 215, 35, 290, 345, 185, 70];
 interface Shard {
   Id: number;
   Replicas: string[];
-  Leader?: string;
-  MovingTo?: string[];
+  Leader?: string | null;
+  MovingTo?: string[] | null;
 }
 
 interface Placement {
@@ -34,7 +34,7 @@ interface Placement {
     Name: string;
     Tag: string;
     Address: string;
-    Zone?: string;
+    Zone?: string | null;
     State: string;
     IsLeaving: boolean;
     Replicas: number;
@@ -81,8 +81,8 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
 /** Shows the nodes of the service, and a tile for each shard in the colour of its leader. */
 function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { placement: Placement }) {
   const chosen = shards.find((shard) => String(shard.Id) === route.value.given.shard);
-  const indexOf = (name?: string) => nodes.findIndex((node) => node.Name === name);
-  const colour = (name?: string) => ({
+  const indexOf = (name?: string | null) => nodes.findIndex((node) => node.Name === name);
+  const colour = (name?: string | null) => ({
     background: indexOf(name) < 0 ? "var(--warning-ground)" : `hsl(${HUES[indexOf(name) % HUES.length]} 60% 50% / .25)`,
   });
   return (

@@ -5,8 +5,9 @@ import { Empty } from "../../parts/basics";
 import { Badge, Facts, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link } from "../../route";
-import { POLL_MS, pathOf, post, useAnswer } from "../../server";
+import { type Database, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
+import { Condition } from "../start/state";
 import { type GroupInfo, nodesOf } from "./groups";
 import { Ring } from "./Ring";
 import { addressOf, NodeLink, type Topology } from "./topology";
@@ -22,13 +23,11 @@ interface Node {
   databases: GroupInfo[];
 }
 
-interface Machine {
-  Tag: string;
-  Version?: string;
-  UptimeSeconds: number;
-  Processors: number;
-  MemoryMaxBytes: number;
-}
+/** A node that does not respond has only its tag. */
+type Machine = { Tag: string } & (
+  | { Version: string; UptimeSeconds: number; Processors: number; MemoryMaxBytes: number }
+  | { Version?: undefined; UptimeSeconds?: undefined }
+);
 
 const URL_FIELD = {
   name: "url",
@@ -216,9 +215,8 @@ function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { clu
     return (
       <p class="error" role="alert">
         The cluster has no leader: a majority is {quorum} of its {members.length} members, and this node reaches only{" "}
-        {reached}. Documents can still be read and written, but changes of nodes, databases, indexes and tasks are
-        refused. Start node {lost.join(" or ")}, or repair the network. If they are lost for good, see{" "}
-        <code>pynori cluster reform --help</code>.
+        {reached}. Changes of nodes, databases, indexes and tasks are refused. Start node {lost.join(" or ")}, or repair
+        the network. If they are lost for good, see <code>pynori cluster reform --help</code>.
       </p>
     );
   }
@@ -227,6 +225,25 @@ function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { clu
   return lost.length && reached === quorum ? (
     <p class="note">One more failure stops decisions. Start node {lost.join(" or ")}.</p>
   ) : null;
+}
+
+/** Lists the databases that refuse requests, in the server's words. */
+function Outages() {
+  const databases = useAnswer<{ Databases: Database[] }>({ path: "databases" }, POLL_MS).value?.Databases ?? [];
+  const refusing = databases.filter(({ State, Condition: text }) => text && State !== "degraded");
+  return (
+    <>
+      {refusing.slice(0, NAMES_SHOWN).map((database) => (
+        <Condition database={database} />
+      ))}
+      {refusing.length > NAMES_SHOWN && (
+        <p class="error">
+          <a href={link("databases", {})}>{counted(refusing.length - NAMES_SHOWN, "more database")}</a> cannot serve all
+          requests.
+        </p>
+      )}
+    </>
+  );
 }
 
 /** Shows the state of the cluster, and its nodes as a table and as a graph. */
@@ -262,7 +279,7 @@ export function Nodes({ cluster }: { cluster: Topology }) {
   function address({ tag, url }: Node) {
     const found = machines?.find((machine) => machine.Tag === tag);
     const told =
-      found?.Version &&
+      found?.Version !== undefined &&
       `Version ${found.Version}, ${counted(found.Processors, "core")}, ${size(found.MemoryMaxBytes)}, up for ${seconds(found.UptimeSeconds)}`;
     return (
       <>
@@ -283,6 +300,7 @@ export function Nodes({ cluster }: { cluster: Topology }) {
   return (
     <>
       <Verdict cluster={cluster} members={members} />
+      <Outages />
       <Facts
         facts={{
           Leader: leader ?? "none",

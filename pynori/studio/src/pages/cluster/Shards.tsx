@@ -6,9 +6,10 @@ import { Badge, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { useSteady } from "../../parts/steady";
 import { link } from "../../route";
-import { pathOf, post, useAnswer } from "../../server";
+import { type Database, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Consistency } from "./Consistency";
+import { Condition } from "../start/state";
+import { Consistency, useConsistency } from "./Consistency";
 
 interface Shard {
   /** It is -1 for the original of a database that is being converted. */
@@ -20,6 +21,7 @@ interface Shard {
   Members: string[];
   Promotables: string[];
   Rehabs: string[];
+  Unreachable: string[];
   /** The new node of each instance that is moving, by its old node. */
   Moves: Record<string, string>;
   DocumentCount: number | null;
@@ -83,11 +85,15 @@ function Change({ database, status }: { database: string; status: Status }) {
 }
 
 function Nodes({ shard }: { shard: Shard }) {
+  const isReachable = (tag: string) => !shard.Unreachable.includes(tag);
   return (
     <>
-      {shard.Members.join(", ")}
-      {[...shard.Promotables, ...shard.Rehabs].map((tag) => (
+      {shard.Members.filter(isReachable).join(", ")}
+      {[...shard.Promotables, ...shard.Rehabs].filter(isReachable).map((tag) => (
         <small>Node {tag} is catching up</small>
+      ))}
+      {shard.Unreachable.map((tag) => (
+        <small class="trouble">Node {tag} is unreachable</small>
       ))}
       {movesOf(shard).map(([source, target]) => (
         <small>
@@ -153,13 +159,17 @@ function ShardList({ database, status }: { database: string; status: Status }) {
   );
 }
 
-export function Shards({ database }: { database: string }) {
+export function Shards({ group }: { group: Database }) {
+  const { Name: database } = group;
+  const consistency = useConsistency(database);
   const answer = useSteady(useAnswer<Status>({ path: pathOf("sharding/status", { name: database }) }, 1_000));
   return (
     <>
       <Heading title="Shards" note="Each shard holds a part of the documents, and has its own group of nodes.">
         {answer.value && !answer.value.Resharding && <Divide database={database} label="Reshard" />}
       </Heading>
+      <Condition database={group} />
+      {consistency && <Consistency group={group} status={consistency} />}
       <Loaded answer={answer}>
         {(status) => (
           <>
@@ -171,7 +181,6 @@ export function Shards({ database }: { database: string }) {
           </>
         )}
       </Loaded>
-      {may("operator") && <Consistency database={database} />}
     </>
   );
 }

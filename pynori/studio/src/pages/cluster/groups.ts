@@ -1,10 +1,11 @@
 // The nodes of a database, as the list of databases gives them.
+import type { Database } from "../../server";
 
 interface Placed {
   NodeTag: string;
   NodeUrl?: string;
   /** The member that feeds a promotable or a rehab. */
-  ResponsibleNode?: string;
+  ResponsibleNode?: string | null;
 }
 
 /**
@@ -13,13 +14,10 @@ interface Placed {
  */
 export type GroupNode = Placed & { role: "Member" | "Promotable" | "Rehab" };
 
-export interface GroupInfo {
-  Name: string;
-  IsEncrypted: boolean;
-  Consistency?: string;
+export interface GroupInfo extends Database {
   IsSharded?: boolean;
   NodesTopology: Record<"Members" | "Promotables" | "Rehabs", Placed[]> & {
-    Status: Record<string, { LastStatus: string; Detail?: string; LastError?: string }>;
+    Status: Record<string, { LastStatus: string; Detail?: string; LastError?: string | null }>;
     PriorityOrder?: string[];
     /** Tags, or "*" for all nodes. */
     PausedReplication: string[];

@@ -5,7 +5,7 @@ import { useAnswer } from "../../server";
 import { nodeTag } from "../../session";
 
 export interface Topology {
-  Leader?: string;
+  Leader?: string | null;
   NodeTag: string;
   CurrentState: string;
   CurrentTerm: number;
@@ -16,9 +16,9 @@ export interface Topology {
     string,
     {
       Connected: boolean;
-      SilentForMs?: number;
-      EntriesBehind?: number;
-      Gossip?: { ReachedBy: string[]; RoundTripMs?: number };
+      SilentForMs?: number | null;
+      EntriesBehind?: number | null;
+      Gossip?: { ReachedBy: string[]; RoundTripMs?: number | null };
     }
   >;
 }
@@ -28,11 +28,11 @@ export const useTopology = (everyMs?: number) => useAnswer<Topology>({ path: "cl
 export interface TaskStatus {
   TaskId: number;
   State: string;
-  Failure?: string;
+  Failure?: string | null;
   Failed?: number;
-  Lag?: number;
-  LagSeconds?: number;
-  LastSuccess?: string;
+  Lag?: number | null;
+  LagSeconds?: number | null;
+  LastSuccess?: string | null;
 }
 
 export interface Link {
@@ -41,14 +41,14 @@ export interface Link {
   IsConnected: boolean;
   LagEtags: number;
   LagSeconds: number;
-  Failure?: string;
+  Failure?: string | null;
 }
 
 /** A node's part of `/instances`. With an error it has only its tag and its address. */
 export interface Instance {
   Tag: string;
-  Error?: string;
-  Documents?: number;
+  Error?: string | null;
+  Documents?: number | null;
   Indexes?: { Name: string; IsStale: boolean; LagSeconds: number }[];
   Links?: Link[];
   Tasks?: TaskStatus[];

@@ -108,10 +108,12 @@ function DocumentClash({
   draft,
   stored,
   onDraft,
+  onDiscard,
 }: {
   draft: Draft;
   stored?: Stored;
-  onDraft: (draft?: Draft) => void;
+  onDraft: (draft: Draft) => void;
+  onDiscard: () => void;
 }) {
   /** Makes `text` a draft of the version that is stored now, so that saving it replaces that version. */
   const rebased = (text: string) =>
@@ -128,7 +130,7 @@ function DocumentClash({
       mine={draft.text}
       merge={merge && { clashes: merge.clashes, apply: () => rebased(merge.text) }}
       onKeep={() => rebased(draft.text)}
-      onDiscard={() => onDraft()}
+      onDiscard={onDiscard}
     />
   );
 }
@@ -140,6 +142,8 @@ function DocumentClash({
 function useDocument(database: string, id: string) {
   const { answer, stored } = useStored(database, id, true);
   const [draft, setDraft] = useState<Draft>();
+  // A discarded draft can be brought back until the next edit. It keeps its base, so a change since then is a clash.
+  const [discarded, setDiscarded] = useState<Draft>();
   // After a save, `saved` is shown until the document has been read again.
   // `over` is the stored document that the save replaced. While `stored` is still that one, `saved` is newer.
   const [saved, setSaved] = useState<Draft & { over?: Stored }>();
@@ -172,8 +176,13 @@ function useDocument(database: string, id: string) {
   useUnsaved(Boolean(draft), TAB_ARGUMENTS);
   const replace = (next?: Draft) => {
     setDraft(next);
+    setDiscarded(undefined);
     saving.forget();
   };
+  function discard() {
+    replace();
+    setDiscarded(draft);
+  }
   // During a save, the base is about to be replaced, so a return to it is a change too.
   const change = (text: string) => replace(text === shown!.base && !saving.isBusy ? undefined : { ...shown!, text });
   return {
@@ -184,6 +193,8 @@ function useDocument(database: string, id: string) {
     path,
     saving,
     replace,
+    discard,
+    discarded,
     change,
     isClash: differs && !saving.isBusy && answer.status !== 409,
     vector: now?.vector,
@@ -193,7 +204,8 @@ function useDocument(database: string, id: string) {
 /** Shows the page of a document by its id, with the editor or the chosen tab. */
 function Existing({ database, id }: { database: string; id: string }) {
   const leave = useLeave();
-  const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDocument(database, id);
+  const { answer, stored, draft, shown, path, saving, replace, discard, discarded, change, isClash, vector } =
+    useDocument(database, id);
   // A deleted document has only the first of TABS, its revisions.
   const names = ["Document", ...(may("server") ? Object.keys(TABS).slice(0, stored ? undefined : 1) : [])];
   const Tab = TABS[chosenTab(names) as keyof typeof TABS];
@@ -243,10 +255,15 @@ function Existing({ database, id }: { database: string; id: string }) {
         {isEdited && draft && (
           <>
             {saving.format(draft.text, change)}
-            <button type="button" onClick={() => replace()}>
+            <button type="button" onClick={discard}>
               Discard changes
             </button>
           </>
+        )}
+        {discarded && !Tab && (
+          <button type="button" onClick={() => replace(discarded)}>
+            Bring back my changes
+          </button>
         )}
       </div>
       <Problem
@@ -254,7 +271,7 @@ function Existing({ database, id }: { database: string; id: string }) {
           isClash && saving.status === 409 ? "Not saved: the document has changed since you opened it." : saving.error
         }
       />
-      {isClash && <DocumentClash draft={draft!} stored={stored} onDraft={replace} />}
+      {isClash && <DocumentClash draft={draft!} stored={stored} onDraft={replace} onDiscard={discard} />}
       {answer.status === 409 && (
         <p class="note">
           This document is in conflict. <a href={linkWithin("databases/conflicts", { id })}>Resolve the conflict</a>

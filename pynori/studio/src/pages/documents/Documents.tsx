@@ -1,6 +1,6 @@
 // The page of a collection, or of all documents: the data explorer. Its parts are in ../explorer.
 
-import { useContext, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useContext, useMemo, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type JsonObject, metadata } from "../../json";
 import { Action } from "../../parts/Action";
@@ -85,10 +85,19 @@ function summaryOf({ selection, documentCount }: Exploration, matchCount?: numbe
   return `${first}${count(matchCount)} matching, of ${all}`;
 }
 
-/** Holds the one value that is being edited, and asks before another one takes its place. */
+/**
+ * Holds the one value that is being edited, and asks before another one takes its place. `afterOwnEdits` returns a row
+ * as the user's own edits have left it, so that those do not count as somebody else's change.
+ */
 function useValueEditor(database: string) {
   const [edit, setEdit] = useState<Edit>();
   const hasChanges = useRef(false);
+  const [successors, setSuccessors] = useState(new Map<string, JsonObject>());
+  const versionKey = (row: JsonObject) => JSON.stringify([metadata(row, "@id"), metadata(row, "@change-vector")]);
+  function afterOwnEdits(row: JsonObject): JsonObject {
+    const successor = successors.get(versionKey(row));
+    return successor && versionKey(successor) !== versionKey(row) ? afterOwnEdits(successor) : row;
+  }
   const keyOf = ({ id, steps }: Edit) => JSON.stringify([id, steps]);
   function open(next: Edit) {
     if (edit && keyOf(edit) === keyOf(next)) return;
@@ -100,10 +109,11 @@ function useValueEditor(database: string) {
       {...edit}
       database={database}
       hasChanges={hasChanges}
+      onSaved={(before, after) => setSuccessors((last) => new Map(last).set(versionKey(before), after))}
       onClose={() => setEdit((last) => (last === edit ? undefined : last))}
     />
   );
-  return { open, editor };
+  return { open, editor, afterOwnEdits };
 }
 
 interface Props {
@@ -150,14 +160,9 @@ function UpdateNote({ exploration: { database, subject, version } }: { explorati
 function Collection(props: Props) {
   const { database, collection, selection } = props;
   const { answer, sample, documentCount } = useSample(props);
-  const [needsAccents, setNeedsAccents] = useState(false);
-  const subject = useMemo(() => subjectOf(collection, sample ?? [], needsAccents), [sample, needsAccents]);
+  const subject = useMemo(() => subjectOf(collection, sample ?? []), [sample]);
   const exploration: Exploration = { database, subject, selection, documentCount, version: versionOf(sample) };
   const queried = useFirstPage(sample?.length ? exploration : { ...exploration, selection: EVERYTHING });
-  useLayoutEffect(() => {
-    // The holder of a folder, or the node of a shard, may run an older version than the one that serves this page.
-    if (queried.error?.includes("unaccented() is not a condition")) setNeedsAccents(true);
-  }, [queried.error]);
   const page: Page | undefined = needsQuery(selection)
     ? queried.value
     : { Results: sample, TotalResults: documentCount };
@@ -181,7 +186,7 @@ function Collection(props: Props) {
       <Heading title={collection || "All documents"} note={summaryOf(exploration, page?.TotalResults, page?.IsStale)}>
         <Actions
           exploration={exploration}
-          mayExport={Boolean(rows?.length) && !page?.IsStale}
+          hasMatches={Boolean(rows?.length) && !page?.IsStale}
           onDeletion={setDeletion}
         />
       </Heading>
@@ -198,6 +203,7 @@ function Collection(props: Props) {
           notice={page?.IsStale && <IndexProgress page={page} documentCount={documentCount} />}
           obstacle={obstacle()}
           onEdit={values.open}
+          afterOwnEdits={values.afterOwnEdits}
         />
       )}
       {sample && sample.length > 0 && <UpdateNote key={exploration.version} exploration={exploration} />}

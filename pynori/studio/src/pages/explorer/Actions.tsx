@@ -1,4 +1,4 @@
-// The buttons beside the title of a collection: export, delete and create.
+// The buttons beside the title of a collection: export, change, delete and create.
 
 import { useState } from "preact/hooks";
 import { queryOf } from "../../format";
@@ -9,6 +9,7 @@ import { linkWithin } from "../../route";
 import { type Call, databasePath, post } from "../../server";
 import { may } from "../../session";
 import type { Exploration } from "./exploration";
+import { Matches } from "./Matches";
 import { wholeQuery } from "./queries";
 import { hasConditions, needsQuery } from "./selection";
 
@@ -29,11 +30,11 @@ function exportCall({ database, subject, selection }: Exploration, format: strin
 interface Props {
   exploration: Exploration;
   /** Whether there are documents on the screen, and they are complete. */
-  mayExport: boolean;
+  hasMatches: boolean;
   onDeletion: (started: Started) => void;
 }
 
-export function Actions({ exploration, mayExport, onDeletion }: Props) {
+export function Actions({ exploration, hasMatches, onDeletion }: Props) {
   const { database, subject, selection, documentCount } = exploration;
   const { collection } = subject;
   const [isDeleting, setDeleting] = useState(false);
@@ -48,7 +49,7 @@ export function Actions({ exploration, mayExport, onDeletion }: Props) {
               label={`Export ${format}`}
               name={`${collection ?? database}.${format.toLowerCase()}`}
               call={exportCall(exploration, format.toLowerCase())}
-              disabled={!mayExport}
+              disabled={!hasMatches}
             />
           ))}
         </span>
@@ -57,6 +58,9 @@ export function Actions({ exploration, mayExport, onDeletion }: Props) {
         <button type="button" class="danger" onClick={() => setDeleting(true)}>
           Delete all
         </button>
+      )}
+      {hasConditions(selection) && may("write") && (
+        <Matches exploration={exploration} disabled={!hasMatches} onDeletion={onDeletion} />
       )}
       {collection && isDeleting && (
         <BulkDialog

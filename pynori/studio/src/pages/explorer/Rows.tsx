@@ -94,6 +94,7 @@ interface Props {
   /** Stands instead of the documents. */
   obstacle?: ComponentChildren;
   onEdit: (edit: Edit) => void;
+  afterOwnEdits: (row: JsonObject) => JsonObject;
 }
 
 /** Tells whether the index of the selection may lack documents because they are archived. */
@@ -104,7 +105,7 @@ function mayHideArchived({ selection, documentCount }: Exploration, sample: Json
   return isOnlySorted && total !== undefined && total < documentCount;
 }
 
-export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdit }: Props) {
+export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdit, afterOwnEdits }: Props) {
   const { database, subject, selection } = exploration;
   const listKey = JSON.stringify(argumentsOf(selection));
   const pageCall = pageCallOf(exploration);
@@ -216,7 +217,9 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
       <div class={shownId ? "explorer fills has-side" : "explorer fills"}>
         <div class="stack">
           {documents()}
-          {ticked.rows.length > 0 && <Selected database={database} rows={ticked.rows} clear={ticked.clear} />}
+          {ticked.rows.length > 0 && (
+            <Selected database={database} rows={ticked.rows.map(afterOwnEdits)} clear={ticked.clear} />
+          )}
         </div>
         {shownId && <SidePanel key={shownId} exploration={exploration} id={shownId} onTarget={onTarget} />}
       </div>

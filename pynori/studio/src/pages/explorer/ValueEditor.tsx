@@ -8,6 +8,7 @@ import { Frozen } from "../../parts/Frozen";
 import { announceFailure, perform } from "../../parts/performing";
 import { ask, databasePath } from "../../server";
 import { confirmDiscarding, useUnsaved } from "../../unsaved";
+import type { Saved } from "../documents/editing";
 import { editable, resultsOf } from "../documents/stored";
 import { Popover } from "./Popover";
 import { SELECTION_ARGUMENTS } from "./selection";
@@ -41,22 +42,30 @@ async function readDocument(database: string, id: string): Promise<string> {
   return resultsOf(value)[0];
 }
 
+/** Takes the version of a document that a save has replaced, and the one that it has written. */
+type OnSaved = (before: JsonObject, after: JsonObject) => void;
+
 /**
  * Writes a value into the present version of a document. If someone else has changed that value since the version
  * `base`, it writes nothing and returns their version. It throws an Error for any other failure.
  */
-async function saveValue(database: string, id: string, steps: Steps, json: string, base: string) {
+async function saveValue(database: string, id: string, steps: Steps, json: string, base: string, onSaved: OnSaved) {
   for (let attempt = 0; attempt < SAVE_ATTEMPTS_MAX; attempt++) {
     const stored = await readDocument(database, id);
     if (guardedText(stored, steps) !== guardedText(base, steps)) return stored;
+    const changed = withTextAt(stored, steps, json);
     const call = {
       method: "PUT",
       path: databasePath(database, "docs", { id }),
-      body: editable(withTextAt(stored, steps, json)),
+      body: editable(changed),
       headers: { "If-Match": textAt(stored, ["@metadata", "@change-vector"])! },
     };
-    const { error, status } = await perform("Save a value", call, `${nameOf(steps)} of ${id} is saved.`);
-    if (!error) return undefined;
+    const { value, error, status } = await perform<Saved>("Save a value", call, `${nameOf(steps)} of ${id} is saved.`);
+    if (value) {
+      const written = withTextAt(changed, ["@metadata", "@change-vector"], stringify(value.ChangeVector));
+      onSaved(parse(stored) as JsonObject, parse(written) as JsonObject);
+      return undefined;
+    }
     const isOvertaken = status === CONCURRENCY_STATUS && (await readDocument(database, id)) !== stored;
     if (!isOvertaken) throw new Error(error);
   }
@@ -97,10 +106,11 @@ interface Props extends Edit {
   database: string;
   /** Is set to whether something has been typed. */
   hasChanges: { current: boolean };
+  onSaved: OnSaved;
   onClose: () => void;
 }
 
-export function ValueEditor({ database, id, steps, shown, anchor, hasChanges, onClose }: Props) {
+export function ValueEditor({ database, id, steps, shown, anchor, hasChanges, onSaved, onClose }: Props) {
   const [base, setBase] = useState<{ text: string; typed: Typed }>();
   const [draft, setDraft] = useState<Typed>();
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; theirs?: string }>({});
@@ -131,7 +141,7 @@ export function ValueEditor({ database, id, steps, shown, anchor, hasChanges, on
     if (isUnchanged) return onClose();
     setState({ isBusy: true, theirs: state.theirs });
     try {
-      const theirs = await saveValue(database, id, steps, jsonOf(typed), state.theirs ?? base.text);
+      const theirs = await saveValue(database, id, steps, jsonOf(typed), state.theirs ?? base.text, onSaved);
       if (theirs) fail({ theirs }, "someone else has changed it.");
       else onClose();
     } catch (error) {

@@ -31,8 +31,6 @@ export interface Subject {
   names: Set<string>;
   /** What the ids have up to their first slash, such as orders/, in lower case. */
   idPrefixes: string[];
-  /** The database is held by a version of Pynori that does not know `unaccented()`. */
-  needsAccents: boolean;
 }
 
 /** Tells whether RQL can name a member. It has no empty name, takes [] or [0] for the way into an array, and id() for the id. */
@@ -43,7 +41,7 @@ export const isNameable = (name: string) =>
 export const canQuery = ({ names }: Pick<Subject, "names">, path: string) =>
   isQueryable(path) && (!names.has(path) || isNameable(path));
 
-export function subjectOf(collection: string | undefined, sample: JsonObject[], needsAccents = false): Subject {
+export function subjectOf(collection: string | undefined, sample: JsonObject[]): Subject {
   const names = new Set(sample.flatMap(Object.keys));
   const prefixes = sample.flatMap(
     (document) =>
@@ -56,7 +54,6 @@ export function subjectOf(collection: string | undefined, sample: JsonObject[], 
     collection,
     names,
     idPrefixes,
-    needsAccents,
     fields: fieldsOf(sample).filter((field) => canQuery({ names }, field.path)),
   };
 }
@@ -200,7 +197,7 @@ function conditionsOf(subject: Subject, selection: Selection): string[] {
   if (!selection.search) return conditions;
   const fields = searchedPaths(subject).map((path) => fieldOf(subject, path));
   const words = search(fields, selection.search, "*");
-  const inFields = subject.needsAccents ? `(${words})` : `unaccented(${words})`;
+  const inFields = `unaccented(${words})`;
   return [...conditions, `(${[inFields, ...idSearches(subject, selection.search)].join(" or ")})`];
 }
 
@@ -214,8 +211,10 @@ export function unlimitedQuery(subject: Subject, selection: Selection): string {
   const { order } = selection;
   const start = queryOf(subject.collection) + whereOf(subject, selection);
   if (!order) return start;
-  if (order.isDescending) return `${start} order by ${fieldOf(subject, order.path)} desc`;
-  return `${start} order by ${fieldOf(subject, order.path)}${order.path === "@id" ? "" : " nulls last"}`;
+  const hasStrings = subject.fields.some(({ path, types }) => path === order.path && types.has("string"));
+  const key = fieldOf(subject, order.path) + (hasStrings ? " as unaccented" : "");
+  if (order.isDescending) return `${start} order by ${key} desc`;
+  return `${start} order by ${key}${order.path === "@id" ? "" : " nulls last"}`;
 }
 
 /** Writes the query that gives the documents on the screen, unless they are the first ones of a plain listing. */

@@ -1,5 +1,5 @@
 // One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
-import { count, dateOf, duration, fieldName, quoted, size } from "../../format";
+import { count, dateOf, duration, fieldName, quoted, shortIndexName, size } from "../../format";
 import { type Json, stringify } from "../../json";
 import { Action } from "../../parts/Action";
 import { chosenTab, documentLink, Empty, Heading, Moment, Tabs } from "../../parts/basics";
@@ -366,12 +366,24 @@ function Buttons({ database, index }: Props) {
   );
 }
 
+function ReplacementNote({ replacement }: { replacement: IndexStats }) {
+  const link = <a href={linkWithin("databases/indexes", { name: replacement.Name })}>its replacement</a>;
+  return hasFailed(replacement) ? (
+    <p class="error">
+      This page shows the old definition, which goes on serving queries, because {link} has failed. Correct or delete
+      that.
+    </p>
+  ) : (
+    <p class="note warning">This page shows the old definition, which serves queries until {link} has been built.</p>
+  );
+}
+
 /** Shows the page of one index. It opens on the errors if there are any, and otherwise on the terms. */
 export function IndexDetails({
   lagSeconds,
   replacement,
   ...props
-}: Props & { lagSeconds?: number; replacement?: string }) {
+}: Props & { lagSeconds?: number; replacement?: IndexStats }) {
   const { index } = props;
   const hasTree = index.Type.endsWith("Reduce");
   const first = index.ErrorsCount || hasFailed(index) ? { Errors, Terms } : { Terms, Errors };
@@ -385,7 +397,7 @@ export function IndexDetails({
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>
-      <Heading title={index.Name} note={kindOf(index)}>
+      <Heading title={shortIndexName(index.Name)} note={kindOf(index)}>
         <Buttons {...props} />
       </Heading>
       <Facts
@@ -398,12 +410,7 @@ export function IndexDetails({
           "Last query": <Ago utc={index.LastQueryingTime} />,
         }}
       />
-      {replacement && (
-        <p class="note warning">
-          This page shows the old definition, which serves queries until{" "}
-          <a href={linkWithin("databases/indexes", { name: replacement })}>its replacement</a> has been built.
-        </p>
-      )}
+      {replacement && <ReplacementNote replacement={replacement} />}
       {index.IsStale && <WhyStale {...props} />}
       <Tabs names={Object.keys(views)} counts={{ Errors: index.ErrorsCount }} />
       <View {...props} />

@@ -1,6 +1,7 @@
 // The editor of a static index, with a test run. Parts of a definition that it has no field for are kept.
-import { useContext, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import type { JsonObject } from "../../json";
+import type { Mark } from "../../jsonText";
 import { Heading, KnownCollections, Pending, useFirstCollection } from "../../parts/basics";
 import { DefinitionForm } from "../../parts/DefinitionForm";
 import { useDefinitionDraft } from "../../parts/definitionDraft";
@@ -11,9 +12,10 @@ import { Editor } from "../../parts/heavy";
 import { IS_NEW } from "../../parts/storedDefinition";
 import { useTest } from "../../parts/Test";
 import { linkWithin, route, useLeave } from "../../route";
-import { type Call, databasePath, post, useAnswer } from "../../server";
+import { type Answer, type Call, databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { listing } from "../documents/pagesOf";
+import { locateError } from "../query/locateError";
 import { type Trial, TrialView } from "./TrialView";
 
 interface Options {
@@ -146,6 +148,18 @@ function deployment(database: string, definition: Definition, stored?: Definitio
   return { method: "PUT", path, body: { Indexes: [definition] } };
 }
 
+/** Finds the place of the last syntax error of a test or a save. It is underlined until its text is edited. */
+function useSyntaxError({ Maps, Reduce }: Draft, tested?: Answer<unknown>) {
+  const [faulty, setFaulty] = useState<{ source: string; mark?: Mark }>();
+  function note({ error, faultyPart }: Answer<unknown>) {
+    const sources = faultyPart?.property === "Reduce" ? [Reduce ?? ""] : Maps;
+    const source = faultyPart && sources.find((text) => text.includes(faultyPart.text.trim()));
+    setFaulty(source ? { source, mark: locateError(source, error) } : undefined);
+  }
+  useEffect(() => tested && note(tested), [tested]);
+  return { note, markOf: (text: string) => (text === faulty?.source ? faulty.mark : undefined) };
+}
+
 /** Shows the form of a definition beside the result of its test. `name` is absent for a new index. */
 function IndexForm({ database, name, example }: { database: string; name?: string; example: Example }) {
   const leave = useLeave();
@@ -167,6 +181,12 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
       Name: Name || "Test",
     }),
   );
+  const syntax = useSyntaxError(draft, test.answer);
+  const send: typeof editing.send = async <Value,>(label: string, call: Call, left: AbortSignal) => {
+    const answer = await editing.send<Value>(label, call, left);
+    syntax.note(answer);
+    return answer;
+  };
   /** Adds the example reduce. A map that is still the unedited example gets the Count which that reduce sums. */
   const addReduce = () =>
     change({
@@ -176,7 +196,7 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
   return (
     <div class="columns trial">
       <DefinitionForm
-        editing={editing}
+        editing={{ ...editing, send }}
         done={`The index ${Name} was saved.`}
         buttons={test.button}
         onDone={() => leave(linkWithin("databases/indexes", { name: Name }))}
@@ -201,7 +221,7 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
             stored &&
             (isNew
               ? "A new name creates a second index."
-              : "The present index serves queries until the changed one has caught up.")
+              : "The present index serves queries until the changed one has caught up, and stays if that fails.")
           }
         />
         {maps.map((map, index) => (
@@ -220,6 +240,7 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
               language="javascript"
               lines={4}
               value={map}
+              mark={syntax.markOf(map)}
               onChange={(text) => change({ Maps: maps.with(index, text) })}
             />
           </div>
@@ -238,6 +259,7 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
                 language="javascript"
                 lines={4}
                 value={reduce}
+                mark={syntax.markOf(reduce)}
                 onChange={(text) => change({ Reduce: text })}
               />
             </div>

@@ -1,6 +1,6 @@
 // The indexes of a database on this node: state, lag, errors and progress. With `name`, one of them in detail.
 
-import { count, quoted, size } from "../../format";
+import { count, quoted, shortIndexName, size } from "../../format";
 import { Action } from "../../parts/Action";
 import { Empty, Heading } from "../../parts/basics";
 import { Argument, filtered, Loaded } from "../../parts/display";
@@ -26,7 +26,7 @@ export function Indexes({ database }: { database: string }) {
   const all = answer.value?.Results ?? [];
   const chosen = all.find((index) => index.Name.toLowerCase() === name?.toLowerCase());
   if (chosen) {
-    const replacement = all.find((index) => index.Name === `ReplacementOf/${chosen.Name}`)?.Name;
+    const replacement = all.find((index) => index.Name === `ReplacementOf/${chosen.Name}`);
     return (
       <IndexDetails
         key={chosen.Name}
@@ -90,7 +90,9 @@ export function Indexes({ database }: { database: string }) {
                   sort: (index) => index.Name,
                   cell: (index) => (
                     <>
-                      <a href={detail(index)}>{index.Name}</a>
+                      <a href={detail(index)} title={index.Name}>
+                        {shortIndexName(index.Name)}
+                      </a>
                       <small>
                         {kindOf(index)} of {Object.keys(index.Collections).join(", ") || "all documents"}
                       </small>

@@ -16,8 +16,10 @@ export interface Trial {
   Documents: number;
   IsComplete: boolean;
   Entries: Output[];
-  Groups?: { Key: string; Results: Json[]; RowsCount: number; Rows: Output[] }[];
+  Groups?: { Key: string; Results: Json[]; RowsCount: number; Rows: Output[] }[] | null;
   Errors: { Document: string; Action: string; Error: string }[];
+  /** The fields that had no value in any entry. The tree of an automatic index does not tell. */
+  EmptyFields?: string[];
 }
 
 const linked = ({ Document: id }: { Document: string }) => id && <a href={documentLink(id)}>{id}</a>;
@@ -33,6 +35,12 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
         {groups && !trial.IsComplete && " The index also includes the others, so its results may differ."}
         {shown === SHOWN_MAX && ` The first ${SHOWN_MAX} ${groups ? "groups" : "entries"} are shown.`}
       </p>
+      {trial.EmptyFields?.map((name) => (
+        <p class="note warning">
+          The field {name} never has a value in these documents. Check the spelling in the map: names are
+          case-sensitive.
+        </p>
+      ))}
       {errors.length > 0 && (
         <List
           label="Errors of the test"

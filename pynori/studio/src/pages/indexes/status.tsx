@@ -17,8 +17,8 @@ export interface IndexStats {
   EntriesCount: number;
   ErrorsCount: number;
   MappedPerSecondRate: number;
-  LastIndexingTime?: string;
-  LastQueryingTime?: string;
+  LastIndexingTime?: string | null;
+  LastQueryingTime?: string | null;
   Collections: Record<string, { LastProcessedDocumentEtag: number; DocumentLag: number }>;
   Memory: { DiskSize: { SizeInBytes: number } };
 }

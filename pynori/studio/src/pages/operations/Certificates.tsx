@@ -11,7 +11,7 @@ import type { Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { pathOf, post, useAnswer } from "../../server";
 import { caller, may } from "../../session";
-import { DAY_MS, expirationOf, type Rights, RightsCell, rightsFields, rightsOf } from "./rights";
+import { DAY_MS, expirationOf, type Rights, RightsCell, rightsFields, useRightsOf } from "./rights";
 
 const EXPIRY_WARNING_DAYS = 30;
 
@@ -21,16 +21,17 @@ interface Certificate extends Rights {
 }
 
 /** Builds the request that generates a certificate. The response is a ZIP file. */
-function generate(values: Values) {
+function generate(rights: Rights, values: Values) {
   const NotAfter = expirationOf(values.days);
   return {
-    ...post("admin/certificates", { ...rightsOf(values), NotAfter, Password: values.Password || null }),
+    ...post("admin/certificates", { ...rights, NotAfter, Password: values.Password || null }),
     as: "blob" as const,
   };
 }
 
 function RightsDialog({ certificate, onClose }: { certificate: Certificate; onClose: () => void }) {
   const { Name, Thumbprint } = certificate;
+  const rightsOf = useRightsOf();
   return (
     <Dialog title={`Edit ${Name}`} onClose={onClose}>
       <DefinitionFields<Rights>
@@ -40,7 +41,7 @@ function RightsDialog({ certificate, onClose }: { certificate: Certificate; onCl
           ...rightsFields(rights),
           { name: "Disabled", label: "Disabled", ...checkbox(rights?.Disabled) },
         ]}
-        toDefinition={(values) => ({ ...rightsOf(values), Disabled: Boolean(values.Disabled) })}
+        toDefinition={(values, stored) => ({ ...rightsOf(values, stored), Disabled: Boolean(values.Disabled) })}
         call={(rights) => post("admin/certificates/edit", { ...rights, Thumbprint })}
         done="The certificate was saved."
         onDone={onClose}
@@ -75,9 +76,10 @@ function Buttons({ certificate, onEdit }: { certificate: Certificate; onEdit: ()
 }
 
 export function Certificates() {
-  const answer = useAnswer<{ Results: Certificate[]; LoadedServerCert?: string }>({
+  const answer = useAnswer<{ Results: Certificate[]; LoadedServerCert?: string | null }>({
     path: pathOf("admin/certificates", { metadataOnly: true }),
   });
+  const rightsOf = useRightsOf();
   const [edited, setEdited] = useState<Certificate>();
   function expiry({ NotAfter: end }: Certificate) {
     const days = (dateOf(end).getTime() - Date.now()) / DAY_MS;
@@ -98,7 +100,7 @@ export function Certificates() {
                 label="Generate"
                 title="Generate a client certificate"
                 kind="primary"
-                call={generate}
+                call={(values) => generate(rightsOf(values), values)}
                 done="The certificate was generated. Its key is only in the downloaded file."
                 onResult={(archive, { Name }) => download(`${Name.trim()}.zip`, archive)}
                 fields={[

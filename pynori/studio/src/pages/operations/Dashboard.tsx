@@ -11,18 +11,27 @@ import { type Answer, ask, pathOf } from "../../server";
 
 const [SAMPLE_MS, HOUR_MS] = [5_000, 3_600_000];
 
-type Sample = Record<string, number> & { Time: string };
+type Figure =
+  | `${"Requests" | "Errors" | "Reads" | "Writes" | "Queries" | "Syncs" | "Indexed"}PerSecond`
+  | `${"LatencyP50" | "LatencyP99" | "Sync"}Ms`
+  | `${"Index" | "Replication"}LagSeconds`
+  | `${"Memory" | "DiskFree"}Bytes`
+  | "CpuPercent"
+  | "StaleIndexes"
+  | "Alerts";
+
+type Sample = Partial<Record<Figure, number | null>> & { Time: string };
 
 interface NodeHistory {
   Tag: string;
-  Error?: string;
+  Error?: string | null;
   Role?: string;
   Version?: string;
   UptimeSeconds?: number;
   Samples?: Sample[];
   /** The samples that other nodes have copied, if this one is down or has restarted. */
   KeptSamples?: Sample[];
-  Latest?: Sample;
+  Latest?: Sample | null;
   Databases?: {
     Name: string;
     Documents: number;
@@ -40,7 +49,7 @@ const rate = (value: number) => value.toLocaleString("en", { notation: "compact"
 const percent = (value: number) => `${rate(value)} %`;
 
 /** For each chart: its title, the field of a sample that it draws, and the format of its values. */
-const CHARTS: [string, string, (value: number) => string][] = [
+const CHARTS: [string, Figure, (value: number) => string][] = [
   ["Requests per second", "RequestsPerSecond", rate],
   ["Writes per second", "WritesPerSecond", rate],
   ["Latency, 99th percentile", "LatencyP99Ms", duration],
@@ -158,7 +167,7 @@ export function Dashboard() {
     .flatMap(({ Tag, Databases: own = [] }) => own.map((database) => ({ Tag, ...database })))
     .toSorted((one, other) => one.Name.localeCompare(other.Name));
   /** Defines a column that shows one figure of each node's latest sample. */
-  const latest = (title: string, name: string, format: (value: number) => string) => ({
+  const latest = (title: string, name: Figure, format: (value: number) => string) => ({
     title,
     kind: "number" as const,
     cell: ({ Latest: sample }: NodeHistory) => (sample?.[name] == null ? "–" : format(sample[name])),

@@ -20,7 +20,7 @@ import { Tokens } from "./Tokens";
 /** Lists the alerts of all nodes, and lets the user dismiss them. */
 function Alerts() {
   const { all } = route.value.given;
-  const answer = useAnswer<{ Alerts: Alert[]; Nodes: { Tag: string; Error?: string }[] }>(
+  const answer = useAnswer<{ Alerts: Alert[]; Nodes: { Tag: string; Error?: string | null }[] }>(
     { path: pathOf("alerts", { all }) },
     2 * POLL_MS,
   );
@@ -95,7 +95,7 @@ function Alerts() {
 /** Lists the settings of one node, with the origin of each value. */
 function Settings() {
   type Setting = Record<"Name" | "Origin" | "Description", string> &
-    Partial<Record<"Value" | "Default" | "Unit", string>>;
+    Partial<Record<"Value" | "Default" | "Unit", string | null>>;
   const answer = useReport<{ Settings: Setting[] }>("settings");
   const isDefault = (setting: Setting) => Number(setting.Origin === "default");
   return (

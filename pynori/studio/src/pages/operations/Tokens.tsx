@@ -8,7 +8,7 @@ import type { Values } from "../../parts/Field";
 import { List, type ListColumn } from "../../parts/List";
 import { pathOf, post, useAnswer } from "../../server";
 import { caller, may } from "../../session";
-import { expirationOf, type Rights, RightsCell, rightsFields, rightsOf } from "./rights";
+import { expirationOf, type Rights, RightsCell, rightsFields, useRightsOf } from "./rights";
 
 interface Token extends Rights {
   TokenId: string;
@@ -24,8 +24,6 @@ interface Change {
 }
 
 type CreatedToken = Token & Change & { Token: string };
-
-const create = (values: Values) => post("admin/tokens", { ...rightsOf(values), NotAfter: expirationOf(values.days) });
 
 const isOwn = (token: Token) => token.TokenId === caller.value?.TokenId;
 
@@ -102,6 +100,8 @@ const COLUMNS: ListColumn<Token>[] = [
 
 export function Tokens() {
   const answer = useAnswer<{ Results: Token[]; IsSecured: boolean }>({ path: "admin/tokens" });
+  const rightsOf = useRightsOf();
+  const create = (values: Values) => post("admin/tokens", { ...rightsOf(values), NotAfter: expirationOf(values.days) });
   const [created, setCreated] = useState<CreatedToken>();
   const [laggingNodes, setLaggingNodes] = useState<string[]>([]);
   const actions: ListColumn<Token> = {

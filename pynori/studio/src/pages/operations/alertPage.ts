@@ -9,9 +9,10 @@ const OF_ONE_TASK = /^(?:etl|cdc|backup|task-lag)[a-z-]*\/(?:etl\/)?(\d+)(?:\/|$
 const OF_DATABASE: [RegExp, string, Arguments?][] = [
   [/^index/, "indexes"],
   [/^(backup|etl|task|cdc|subscription)/, "tasks"],
-  [/^(replication|instance|link|rehab)/, "group"],
+  [/^(replication|instance|link|rehab|strong|conversion|copies|shard|hand-over|old-copy|unsent-writes)/, "group"],
   [/^conflicts/, "conflicts"],
   [/^merge-script/, "conflicts", { view: "Rules" }],
+  [/^(unique-rule|duplicates)/, "unique"],
   [/^slow-queries/, "activity", { view: "Slow queries" }],
   [/^(quota|limit)/, "settings", { view: "Limits" }],
 ];

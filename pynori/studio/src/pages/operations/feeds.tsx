@@ -1,5 +1,5 @@
 // The live lists of slow queries, requests and log lines.
-import { count, duration } from "../../format";
+import { count, duration, shortIndexName } from "../../format";
 import { checkbox } from "../../formValues";
 import { type Json, stringify } from "../../json";
 import { Action } from "../../parts/Action";
@@ -27,7 +27,8 @@ export function SlowQueries({ database }: { database?: string }) {
     Parameters?: string;
     DurationMs: number;
     Stages: Record<string, number>;
-    Results: number;
+    /** It is unknown for a query that was cancelled, or whose results were counted elsewhere. */
+    Results: number | null;
   };
   const path = pathOfFeed("slow-queries", database);
   const stages = (slow: Slow) =>
@@ -57,7 +58,11 @@ export function SlowQueries({ database }: { database?: string }) {
               >
                 <code>{query.Query}</code>
               </a>
-              <small>{[query.Database, query.Index, parameters(query)].filter(Boolean).join(" · ")}</small>
+              <small>
+                {[query.Database, query.Index && shortIndexName(query.Index), parameters(query)]
+                  .filter(Boolean)
+                  .join(" · ")}
+              </small>
             </>
           ),
         },
@@ -72,7 +77,12 @@ export function SlowQueries({ database }: { database?: string }) {
             </>
           ),
         },
-        { title: "Results", kind: "number", sort: (query) => query.Results, cell: (query) => count(query.Results) },
+        {
+          title: "Results",
+          kind: "number",
+          sort: (query) => query.Results ?? -1,
+          cell: ({ Results }) => (Results === null ? "not known" : count(Results)),
+        },
       ]}
     />
   );
@@ -87,7 +97,7 @@ export function Requests({ database }: { database?: string }) {
     Status: number;
     DurationMs: number;
     Caller?: string;
-    Query?: string;
+    Query?: string | null;
   };
   const path = pathOfFeed("requests", database);
   const { polls } = route.value.given;

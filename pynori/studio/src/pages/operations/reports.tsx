@@ -1,5 +1,5 @@
 // What the nodes are busy with: running queries, the cost of indexes, threads, and the disk.
-import { count, duration, size } from "../../format";
+import { count, duration, shortIndexName, size } from "../../format";
 import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
 import { Badge, Loaded, numberColumn, seconds } from "../../parts/display";
@@ -15,7 +15,7 @@ export const useReport = <Value,>(name: string, everyMs?: number) =>
 /** Lists the queries that are running on all nodes, the longest first, and lets the user cancel them. */
 export function RunningQueries({ database }: { database?: string }) {
   type Query = { Database: string; Id: number; Index: string; DurationMs: number; IsStreaming: boolean; Query: string };
-  const answer = useAnswer<{ Nodes: { Tag: string; Error?: string; Queries?: Query[] }[] }>(
+  const answer = useAnswer<{ Nodes: { Tag: string; Error?: string | null; Queries?: Query[] }[] }>(
     { path: database ? databasePath(database, "admin/queries") : "admin/monitoring/queries" },
     1_000,
   );
@@ -42,7 +42,7 @@ export function RunningQueries({ database }: { database?: string }) {
                   <>
                     <code>{query.Query}</code>
                     <small>
-                      {query.Database} · {query.Index}
+                      {query.Database} · {shortIndexName(query.Index)}
                       {query.IsStreaming && " · streaming"}
                     </small>
                   </>

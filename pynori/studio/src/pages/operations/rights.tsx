@@ -1,6 +1,7 @@
 // What certificates and tokens share: the fields and the table cell of their rights, and their expiration.
 import { joinList, parseCount, splitList } from "../../formValues";
 import type { FieldSpec, Values } from "../../parts/Field";
+import { POLL_MS, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 
 export const DAY_MS = 86_400_000;
@@ -15,6 +16,8 @@ const CLEARANCES: Record<string, string> = {
   ClusterAdmin: "Cluster administrator",
   ClusterNode: "Cluster node",
 };
+
+const ALLOW_MISSING = "Allow databases that do not exist yet";
 
 export interface Rights {
   Name: string;
@@ -43,6 +46,7 @@ export function rightsFields(stored?: Rights): FieldSpec[] {
       hint: "A user has only the databases below, separated by commas. @kv is the key-value service.",
     },
     ...Object.entries(ACCESSES).map(([name, label]) => ({ name, label, value: held(name) })),
+    { name: "allowsMissing", label: ALLOW_MISSING, type: "checkbox" },
   ];
 }
 
@@ -56,12 +60,28 @@ function permissionsOf(values: Values): Record<string, string> {
   return Object.fromEntries(grants);
 }
 
-/** Converts the values of `rightsFields` to the fields of a request. */
-export const rightsOf = (values: Values) => ({
-  Name: values.Name.trim(),
-  SecurityClearance: values.SecurityClearance,
-  Permissions: permissionsOf(values),
-});
+/**
+ * Returns the function that converts the values of `rightsFields` to the fields of a request. It throws an Error for a
+ * database that does not exist, which is mostly a misspelling, unless the form allows that or `stored` has it already.
+ */
+export function useRightsOf() {
+  const existing = useAnswer<{ Databases: string[] }>(
+    { path: pathOf("databases", { namesOnly: true }) },
+    POLL_MS,
+  ).value;
+  return (values: Values, stored?: Rights) => {
+    const Permissions = permissionsOf(values);
+    const known = [...(existing?.Databases ?? []), ...Object.keys(stored?.Permissions ?? {})];
+    const isKnown = (name: string) =>
+      name.startsWith("@") || known.some((other) => other.toLowerCase() === name.toLowerCase());
+    const missing = Object.keys(Permissions).filter((name) => !isKnown(name));
+    if (missing.length && !values.allowsMissing) {
+      if (!existing) throw new Error("The list of databases is not loaded yet. Try again in a moment.");
+      throw new Error(`There is no database ${missing.join(", ")}. Correct the name, or tick "${ALLOW_MISSING}".`);
+    }
+    return { Name: values.Name.trim(), SecurityClearance: values.SecurityClearance, Permissions };
+  };
+}
 
 /** Returns the timestamp that is a typed number of days from now, or null if none is typed. */
 export function expirationOf(typedDays: string): string | null {

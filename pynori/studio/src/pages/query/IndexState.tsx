@@ -1,4 +1,5 @@
 // Says why the index of a query is not up to date, if it has stopped.
+import { shortIndexName } from "../../format";
 import { linkWithin } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -18,7 +19,7 @@ export const findsDocuments = (index: IndexStats) =>
 
 export const IndexLink = ({ name }: { name: string }) => (
   <a href={linkWithin("databases/indexes", { name })}>
-    <code>{name}</code>
+    <code title={name}>{shortIndexName(name)}</code>
   </a>
 );
 

@@ -1,6 +1,6 @@
 // The results of a query in their views, its plan, and the buttons that export or change what it finds.
 import { useContext, useMemo } from "preact/hooks";
-import { count, counted } from "../../format";
+import { count, counted, shortIndexName } from "../../format";
 import { metadata, stringify } from "../../json";
 import type { Preview } from "../../parts/BulkChange";
 import { chosenTab, Empty, KnownCollections, lazy, Pending, Problem, Tabs } from "../../parts/basics";
@@ -56,7 +56,7 @@ function Plan({ asked }: { asked: Asked }) {
     <>
       {plan.value?.Results.map((result) => (
         <p>
-          It reads <strong>{result.Index}</strong>, because {result.Reason}.
+          It reads <strong title={result.Index}>{shortIndexName(result.Index)}</strong>, because {result.Reason}.
         </p>
       ))}
       {!timed.value ? (
@@ -183,9 +183,9 @@ export function Outcome({ asked, found, isOutdated, onStarted }: Props) {
     if (view === "Trial")
       return <Trial asked={asked} ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))} />;
     if (view === "Table") return <Table rows={flat} isSortable={!start && !hasMore} />;
-    if (view === "Chart") return <ResultChart results={rows} />;
+    if (view === "Chart") return <ResultChart results={rows} keyPositions={outline.KeyPositions} />;
     if (view === "Map") return <ResultMap results={rows} />;
-    return <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />;
+    return <JsonView key={view} value={view === "JSON" ? rows : (found[view as (typeof EXTRAS)[number]] ?? null)} />;
   }
 
   return (

@@ -81,8 +81,18 @@ const spread = (row: JsonObject): JsonObject =>
     ),
   );
 
-/** Charts a numeric field (y) by another field (x): as a line if x is a timestamp, and otherwise as bars. */
-export function ResultChart({ results }: { results: JsonObject[] }) {
+/** Returns the names of the fields that tell the groups of a query apart. A row may lack a field that has no value. */
+function keysOf(results: JsonObject[], keyPositions: number[]): string[] {
+  const namesOfRows = results.map((row) => Object.keys(row).filter((name) => name !== "@metadata"));
+  const [names] = namesOfRows.toSorted((one, other) => other.length - one.length);
+  return keyPositions.flatMap((position) => names[position] ?? []);
+}
+
+/**
+ * Charts a numeric field (y) by another field (x): as a line if x is a timestamp, and otherwise as bars. The groups of a
+ * query are charted by all their keys together, and a key is not their value.
+ */
+export function ResultChart({ results, keyPositions }: { results: JsonObject[]; keyPositions: number[] }) {
   const rows = flattened(results).map(spread);
   const fields = fieldsOf(rows).filter((field) => !field.path.includes("[]"));
   const having = (type: string) => fields.filter((field) => field.types.has(type)).map((field) => field.path);
@@ -97,13 +107,20 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
     );
   }
   // These are the choices for x. The first is the default, unless it is the only number, which y needs.
-  const labels = [...times, ...having("string"), ...numbers, "@id"];
+  const keys = keysOf(results, keyPositions).filter((key) => fields.some(({ path }) => path === key));
+  const allKeys = keys.join(", ");
+  const labels = [...(allKeys ? [allKeys] : []), ...times, ...having("string"), ...numbers, "@id"];
   const { given } = route.value;
   const x =
     labels.find((label) => label === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
-  const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
+  const y =
+    numbers.find((number) => number === given.y) ??
+    numbers.find((number) => number !== x && !keys.includes(number)) ??
+    numbers.find((number) => number !== x) ??
+    x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
-  const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
+  const nameOf = (row: JsonObject) => (x === allKeys ? keys : [x]).map((path) => `${at(row, path) ?? null}`).join(", ");
+  const points = rows.map((row) => ({ name: nameOf(row), value: numberOf(at(row, y)) }));
   const seriesOf = (row: JsonObject) => JSON.stringify([metadata(row, "@id"), row.Key, row.Facet]);
   const joinsSeries = flattened(results) !== results && new Set(rows.map(seriesOf)).size > 1;
   const valuelessCount = points.filter((point) => point.value === null).length;

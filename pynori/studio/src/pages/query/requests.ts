@@ -22,6 +22,8 @@ export interface Outline {
   Kind: "Query" | "Patch";
   Projects: boolean;
   Groups: boolean;
+  /** The positions of the selected fields that name a group. */
+  KeyPositions: number[];
   IsDistinct: boolean;
   Limits: boolean;
   Filters: boolean;
@@ -37,7 +39,7 @@ export interface Asked extends QueryText {
 }
 
 /** The server's response to a query. */
-export interface Found extends Record<(typeof EXTRAS)[number], Json> {
+export interface Found extends Partial<Record<(typeof EXTRAS)[number], Json>> {
   Results: JsonObject[];
   TotalResults: number;
   IndexName: string;
@@ -87,5 +89,8 @@ export const previewCall = (asked: Asked, options?: JsonObject): Call => ({
 /** Builds the request for all results. `checkFirst` keeps an error from becoming the last line of the file. */
 export const exportCall = (asked: Asked, format: "csv" | "jsonl"): Call => ({
   path: databasePath(asked.database, "streams/queries", { format, checkFirst: format === "jsonl" || undefined }),
-  body: bodyOf({ ...asked, query: asked.outline.Texts.WithoutIncludes }, { ScanFirst: true }),
+  body: bodyOf(
+    { ...asked, query: asked.outline.Texts.WithoutIncludes },
+    { ScanFirst: true, WaitForNonStaleResults: true },
+  ),
 });

@@ -10,7 +10,7 @@ import { List, type ListColumn } from "../../parts/List";
 import { link, linkWith, replace, route } from "../../route";
 import type { Database } from "../../server";
 import { may, recall, remember } from "../../session";
-import { Enable, Holders, isRemote, isServed, refusalOf, refusalToDelete } from "./state";
+import { Condition, Enable, Holders, isRemote, isServed, refusalOf, refusalToDelete } from "./state";
 
 const FILTERED_FROM = 10;
 const LISTED_FROM = 20;
@@ -22,9 +22,10 @@ interface Props {
 const documentsOf = ({ Name }: Database) => link("databases/documents", { database: Name });
 
 function StateBadge({ database }: Props) {
-  const kind = isRemote(database) ? "badge plain" : "badge warning";
+  const trouble = database.LoadError ?? database.Condition ?? undefined;
+  const usual = isServed(database) ? "badge" : "badge plain";
   return (
-    <span class={isServed(database) ? "badge" : kind} title={database.LoadError}>
+    <span class={trouble || database.Disabled ? "badge warning" : usual} title={trouble}>
       {database.State}
     </span>
   );
@@ -115,6 +116,7 @@ function Card({ database }: Props) {
             <a href={link(`databases/${title.toLowerCase()}`, { database: Name })}>{title}</a>
           ))}
       </p>
+      <Condition database={database} />
       {may("server") && (
         <p class="bar quiet">
           <BackupLink database={database} />

@@ -117,6 +117,8 @@ export function DumpImport({ database, file }: { database: string; file: File })
   const [answer, setAnswer] = useState<Answer<Preview>>({});
   const stored = useContext(KnownCollections)?.CountOfDocuments ?? 0;
   const [imported, setImported] = useState<Imported>();
+  const [replaces, setReplaces] = useState("");
+  const [key, setKey] = useState("");
   useEffect(() => {
     const controller = new AbortController();
     const call = {
@@ -127,22 +129,34 @@ export function DumpImport({ database, file }: { database: string; file: File })
     ask<Preview>(call, controller.signal).then(setAnswer);
     return () => controller.abort();
   }, []);
-  const callOf = (operationId?: number) => ({
-    path: databasePath(database, "smuggler/import", { operationId }),
-    body: file,
-  });
+  function callOf(operationId?: number) {
+    const options = { Replace: Boolean(replaces), TransformVersions: true, EncryptionKey: key.trim() || null };
+    const body = new FormData();
+    body.append("importOptions", JSON.stringify(options));
+    body.append("file", file);
+    return { path: databasePath(database, "smuggler/import", { operationId }), body };
+  }
   return (
     <>
       <p class={stored && !imported ? "note warning" : ""}>
         {stored > 0 && !imported && `${database} already has ${counted(stored, "document")}. `}
-        The documents, indexes and compare-exchange values of the dump replace those of {database} that have the same
-        ids and names. Deletions and settings that the dump has are applied too. Settings such as expiration and
-        retention then act on the documents that are already here.
+        The settings of the dump are applied too. Those such as expiration and retention then act on the documents that
+        are already here.
       </p>
+      <Field
+        label="Replace documents and definitions that differ"
+        type="checkbox"
+        hint="Without this, a dump that would replace any is refused, and nothing is stored."
+        value={replaces}
+        onChange={setReplaces}
+      />
+      {answer.status === 400 && (
+        <Field label="Key, if the dump is encrypted" type="password" value={key} onChange={setKey} />
+      )}
       <Run
         database={database}
         callOf={callOf}
-        disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES}
+        disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES && !key.trim()}
         onResult={setImported}
       />
       {imported ? (

@@ -3,6 +3,7 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { recentDatabases } from "../../DatabaseChoice";
+import { counted } from "../../format";
 import { bestMatches, compareNames } from "../../names";
 import { Action } from "../../parts/Action";
 import { Problem } from "../../parts/basics";
@@ -45,18 +46,21 @@ function unused(name: string, taken: string[]): string {
   }
 }
 
-/** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes. */
+/** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes, and must be as many as its copies. */
 function creation({ name, copies = "1", shards = "", consistency, ...rest }: Values): Call {
   const Members = Object.keys(rest)
     .filter((field) => field.startsWith("node ") && rest[field])
     .map((field) => field.slice(5));
+  if (Members.length && Members.length !== Number(copies))
+    throw new Error(
+      `The replication factor is ${copies}, but ${counted(Members.length, "node")} ${Members.length > 1 ? "are" : "is"} ticked. Tick as many, or none.`,
+    );
   const Topology = Members.length ? { Members } : undefined;
   const Shards = Object.fromEntries(Array.from({ length: Number(shards) }, (_, number) => [number, Topology ?? {}]));
-  const hasReplicas = (Members.length || Number(copies)) > 1;
-  const Settings = hasReplicas ? { "Replication.Consistency": consistency } : undefined;
+  const Settings = consistency ? { "Replication.Consistency": consistency } : undefined;
   return {
     method: "PUT",
-    path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
+    path: pathOf("admin/databases", { name: name.trim(), replicationFactor: copies }),
     body: { DatabaseName: name.trim(), Topology, Settings, Sharding: shards ? { Shards } : undefined },
   };
 }

@@ -5,11 +5,21 @@ import { link, route } from "../../route";
 import type { Database } from "../../server";
 import { credential, isTenant } from "../../session";
 
-/** Tells whether this node serves a database. An embedded database reports no state, and is always served. */
-export const isServed = ({ State = "online" }: Database) =>
-  ["online", "partly online", "idle"].includes(State.toLowerCase());
+/** Tells whether this node serves a database. */
+export const isServed = (database: Database) =>
+  !isRemote(database) && ["online", "degraded", "partly online", "idle"].includes(database.State.toLowerCase());
 
-export const isRemote = (database: Database) => database.State.includes("not on this node");
+export const isRemote = (database: Database) => database.IsHere === false;
+
+/** Shows what the server says that a database lacks. Every page shows this statement, and derives none of its own. */
+export function Condition({ database: { Name, State, Condition: text } }: { database: Database }) {
+  if (!text) return null;
+  return (
+    <p class={State === "degraded" ? "note warning" : "error"}>
+      {Name} is {State}: {text}.
+    </p>
+  );
+}
 
 /** Returns the reason why the server did not enable or disable a database, if it gave one. */
 export const refusalOf = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
@@ -47,7 +57,9 @@ export function Holders({ database, page }: { database: Database; page: string }
         ),
       )}
       {Promotables.map(({ NodeTag }) => (
-        <span class="badge plain">{NodeTag} is catching up</span>
+        <span class={isSilent(NodeTag) ? "badge warning" : "badge plain"}>
+          {NodeTag} {isSilent(NodeTag) ? "does not respond" : "is catching up"}
+        </span>
       ))}
       {Rehabs.map(({ NodeTag }) => (
         <span class="badge warning">
@@ -58,7 +70,7 @@ export function Holders({ database, page }: { database: Database; page: string }
   );
 }
 
-/** Replaces a page whose database is missing, disabled, on other nodes or failed to open, and says which it is. */
+/** Replaces a page whose database is missing, disabled, unavailable, on other nodes or failed to open, and says which it is. */
 export function NotServed({ name, database }: { name: string; database?: Database }) {
   const { page, given } = route.value;
   return (
@@ -77,6 +89,13 @@ export function NotServed({ name, database }: { name: string; database?: Databas
             <Enable name={name} />
           </div>
         </Empty>
+      ) : database.State === "unavailable" ? (
+        <>
+          <Condition database={database} />
+          <p>
+            <a href={link("databases/group", { database: name })}>Show its nodes</a>
+          </p>
+        </>
       ) : isRemote(database) ? (
         <Empty title="This database is not on this node">
           <p class="bar">

@@ -10,6 +10,8 @@ import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { link, linkWith, replace, route } from "../../route";
 import { databasePath, pathOf, post, useAnswer } from "../../server";
+import { nodeTag } from "../../session";
+import { useNodeTags } from "../cluster/topology";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "./destination";
 
 const SHOWN_STEP = 100;
@@ -23,9 +25,9 @@ interface Point {
   IsIncremental: boolean;
   IsSnapshotRestore: boolean;
   IsEncrypted: boolean;
-  Documents?: number;
-  Error?: string;
-  Doubt?: string;
+  Documents?: number | null;
+  Error?: string | null;
+  Doubt?: string | null;
 }
 
 const listing = ({ LocalSettings: local, S3Settings: bucket }: Destinations) =>
@@ -34,16 +36,18 @@ const listing = ({ LocalSettings: local, S3Settings: bucket }: Destinations) =>
 function RestoreButton({
   point,
   place,
+  nodeTags,
   onStarted,
 }: {
   point: Point;
   place: Destinations;
+  nodeTags: string[];
   onStarted: (id: number, name: string) => void;
 }) {
   const source = place.LocalSettings
     ? { Type: "Local", BackupLocation: place.LocalSettings.FolderPath }
     : { Type: "S3", Settings: place.S3Settings };
-  const call = ({ name, key, isClear, tasks }: Values) =>
+  const call = ({ name, key, isClear, tasks, copies }: Values) =>
     post("admin/restore/database", {
       ...source,
       DatabaseName: name.trim(),
@@ -52,7 +56,14 @@ function RestoreButton({
       StartOngoingTasks: Boolean(tasks),
       BackupEncryptionSettings: keyOf(key),
       InTheClear: Boolean(isClear),
+      ReplicationFactor: copies ? Number(copies) : null,
     });
+  const placement = {
+    name: "copies",
+    label: "Replication factor",
+    options: [["", "As the original had"] as const, ...nodeTags.map((_, index) => `${index + 1}`)],
+    hint: "It is restored on this node, and then copied to the others.",
+  };
   const encryption = [
     {
       name: "key",
@@ -72,6 +83,7 @@ function RestoreButton({
       onResult={(started, { name }) => onStarted(started.OperationId, name.trim())}
       fields={[
         { name: "name", label: "Name of the new database", value: `${point.DatabaseName}-restored`, required: true },
+        ...(nodeTags.length > 1 ? [placement] : []),
         ...(point.IsEncrypted ? encryption : []),
         {
           name: "tasks",
@@ -82,7 +94,7 @@ function RestoreButton({
       ]}
     >
       <p>
-        It has the state of <Moment utc={point.DateTime} />, and is created on this node.
+        It has the state of <Moment utc={point.DateTime} />.
       </p>
     </Action>
   );
@@ -92,6 +104,7 @@ function RestoreButton({
 function Points({ place }: { place: Destinations }) {
   const [started, setStarted] = useState<{ id: number; name: string }>();
   const [shown, setShown] = useState(SHOWN_STEP);
+  const nodeTags = useNodeTags() ?? [];
   const answer = useAnswer<{ List: Point[] }>(listing(place));
   return (
     <>
@@ -104,6 +117,11 @@ function Points({ place }: { place: Destinations }) {
             </p>
           )}
         </Operation>
+      )}
+      {place.LocalSettings && nodeTags.length > 1 && (
+        <p class="quiet">
+          The folder is read on node {nodeTag.value}. For backups on the disk of another node, open its Studio.
+        </p>
       )}
       <Loaded answer={answer}>
         {({ List: points }) => (
@@ -143,7 +161,12 @@ function Points({ place }: { place: Destinations }) {
                   title: "Actions",
                   kind: "actions",
                   cell: (point) => (
-                    <RestoreButton point={point} place={place} onStarted={(id, name) => setStarted({ id, name })} />
+                    <RestoreButton
+                      point={point}
+                      place={place}
+                      nodeTags={nodeTags}
+                      onStarted={(id, name) => setStarted({ id, name })}
+                    />
                   ),
                 },
               ]}
@@ -199,14 +222,14 @@ function Choice({ scheduled }: { scheduled?: Destinations }) {
 
 /** Begins with the destination of the first backup task of the database or, without a database, of the server. */
 export function Restore({ database }: { database?: string }) {
-  const answer = useAnswer<Record<string, Destinations[]>>({
+  const answer = useAnswer<{ PeriodicBackups?: Destinations[]; Results?: Destinations[] }>({
     path: database ? databasePath(database, "admin/record") : "admin/configuration/server-wide/tasks",
   });
   return (
     <Loaded answer={answer}>
       {({ PeriodicBackups, Results }) => (
         <Choice
-          scheduled={(PeriodicBackups ?? Results).find(
+          scheduled={(PeriodicBackups ?? Results)?.find(
             (backup) => backup.LocalSettings?.FolderPath || backup.S3Settings,
           )}
         />

@@ -123,7 +123,7 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
   const [hasFolder, hasBucket] = [local && !local.Disabled, bucket && !bucket.Disabled];
   // The settings of a destination are remembered while its box is unticked, and come back when it is ticked again.
   const [kept, keep] = useState({ local, bucket });
-  const test = useTest<{ Success: boolean; Error?: string; Messages: string[] }>("Test the destination", () =>
+  const test = useTest<{ Success: boolean; Error?: string | null; Messages?: string[] }>("Test the destination", () =>
     post(props.testPath, { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings }),
   );
   return (
@@ -169,7 +169,7 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
         <Loaded key={test.runCount} answer={test.answer}>
           {(told) =>
             told.Success ? (
-              told.Messages.map((message) => (
+              told.Messages?.map((message) => (
                 <p class="note" role="status">
                   {message}
                 </p>

@@ -63,9 +63,9 @@ export interface Task {
   TaskName: string;
   TaskType: string;
   TaskState: string;
-  Error?: string;
+  Error?: string | null;
   ResponsibleNode: { NodeTag?: string; NodeUrl?: string };
-  MentorNode?: string;
+  MentorNode?: string | null;
   PinToMentorNode?: boolean;
   Address?: string;
   DestinationDatabase?: string;
@@ -73,11 +73,14 @@ export interface Task {
   Query?: string;
   IsEncrypted?: boolean;
   IsServerWide?: boolean;
-  LastFullBackup?: string;
-  LastIncrementalBackup?: string;
-  NextBackup?: { DateTime: string; IsFull: boolean };
-  OnGoingBackup?: { SizeInBytes: number; Documents: { ReadCount: number } };
-  DestinationStatus?: Record<string, { BackupDirectory?: string; ChainSizeInBytes: number; CurrentAt?: string }>;
+  LastFullBackup?: string | null;
+  LastIncrementalBackup?: string | null;
+  NextBackup?: { DateTime: string; IsFull: boolean } | null;
+  OnGoingBackup?: { SizeInBytes: number; Documents: { ReadCount: number } } | null;
+  DestinationStatus?: Record<
+    string,
+    { BackupDirectory?: string | null; ChainSizeInBytes: number | null; CurrentAt?: string | null }
+  >;
 }
 
 /** What all definitions have. An editor keeps the properties that it has no field for. */

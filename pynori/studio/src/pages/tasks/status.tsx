@@ -52,7 +52,7 @@ export const failedCount = (task: WatchedTask) => task.statuses.reduce((sum, sta
 export function targetOf(task: Task): string | undefined {
   if (task.DestinationUrl) return `${task.DestinationDatabase} at ${task.DestinationUrl}`;
   const folders = Object.values(task.DestinationStatus ?? {}).map((destination) => destination.BackupDirectory);
-  return task.Address ?? task.Query ?? folders.find(Boolean);
+  return task.Address ?? task.Query ?? folders.find(Boolean) ?? undefined;
 }
 
 /** Shows the latest time at which a task succeeded, or at which a backup was found to be up to date. */
