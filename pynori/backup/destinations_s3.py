@@ -32,6 +32,7 @@ from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Archived, Destina
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.letters import is_printable
 from pynori.runtime.net.address import PORTS, Address
+from pynori.runtime.net.sockets import USER_AGENT
 from pynori.runtime.scheduling import jobs, threads
 from pynori.runtime.system.extras import require_extra
 
@@ -248,6 +249,7 @@ def _new_store(settings: _Settings, endpoint: Address, is_in_host: bool, is_pati
         "sse_kms_key_id": settings.sse_kms_key_id,
     }
     client: ClientConfig = {
+        "user_agent": USER_AGENT,
         "allow_http": endpoint.scheme == "http",
         "timeout": timedelta(milliseconds=limits.BUCKET_TIMEOUT_MS),
     }

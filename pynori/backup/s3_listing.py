@@ -12,13 +12,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.error import HTTPError
 from urllib.parse import quote, unquote_plus, urlencode
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request
 from xml.etree import ElementTree
 
 from pynori import limits
 from pynori.backup.destinations_base import Entry
 from pynori.runtime.net.address import host_and_path
 from pynori.runtime.net.client_context import create_client_context
+from pynori.runtime.net.sockets import open_url
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import SystemClock
@@ -58,12 +59,13 @@ class Listing:
         tls = create_client_context()
         if self.authorities:
             tls.load_verify_locations(cadata=self.authorities.decode("ascii", "ignore"))
-        opener = build_opener(HTTPSHandler(context=tls), _NoRedirects)
         backoff = Backoff(first_ms=100, longest_ms=15_000)  # as obstore's
         waited_ms = 0.0
         while True:
             try:
-                with opener.open(self._signed(query), timeout=limits.BUCKET_TIMEOUT_MS / 1_000) as response:
+                with open_url(
+                    self._signed(query), limits.BUCKET_TIMEOUT_MS, HTTPSHandler(context=tls), _NoRedirects()
+                ) as response:
                     return bytes(response.read(limits.BUCKET_READ_SIZE_BYTES))
             except HTTPError as error:
                 if error.code < 500 or waited_ms >= limits.BUCKET_RETRY_MS_MAX:

@@ -26,7 +26,11 @@ if TYPE_CHECKING:
 
 @click.command
 @DIRECTORY
-@click.option("--keep-tombstones", is_flag=True, help="Keep the record of deletions, for stored positions of watches.")
+@click.option(
+    "--keep-tombstones/--purge-tombstones",
+    default=True,
+    help="Keep the record of deletions, which a watch with a stored position needs.  [default: keep]",
+)
 @DRY_RUN
 @with_keys
 def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
@@ -39,8 +43,8 @@ def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
     The new files need disk space next to the old ones, and replace them at the end, so an interruption leaves one set
     intact. To compact a database of a running server, use `POST /admin/compact`.
 
-    A folder of `pynori.open` also loses its expired documents, and the tombstones that no index or subscription needs,
-    except for the newest 1,000.
+    With --purge-tombstones, a folder of `pynori.open` also loses its expired documents, and the tombstones that no
+    index or subscription needs, except for the newest 1,000. A watch that has yet to read those must start again.
     """
     found = environments(resolve(directory))
     for database in found:
@@ -56,7 +60,7 @@ def command(directory: Path, keep_tombstones: bool, dry_run: bool) -> None:
             before, after, purged_count = compact_and_purge(given, keep_tombstones)
         say(f"{database}: {before:,} bytes before, {after:,} now")
         if purged_count:
-            say(f"Purged {purged_count:,} tombstones. A watch that has yet to read them must start again.")
+            say(f"Purged {purged_count:,} tombstones.")
 
 
 def _may_purge(directory: Path) -> bool:

@@ -17,7 +17,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
 from pynori.cli.keys import given_key, key_of, with_keys
-from pynori.cli.named_database import ending_on_errors, refusing_shards
+from pynori.cli.named_database import ending_on_errors, requiring_whole_database
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of
@@ -88,7 +88,7 @@ def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFo
     from pynori.embed.dumps import opened_folder
 
     with ending_on_errors(), ExitStack() as stack:
-        with refusing_shards():
+        with requiring_whole_database():
             folder = stack.enter_context(opened_folder(given["folder"], create, key_of(given["folder"])))
         yield folder
 
@@ -107,6 +107,7 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
         "Collections": [collection] if collection else [],
         "IncludeSecrets": bool(given.get("include_secrets")),
         "TransformVersions": True,
+        "Replace": bool(given.get("replace")),
     }
     if given.get("gzip"):
         options["CompressionAlgorithm"] = "Gzip"

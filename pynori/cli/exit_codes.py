@@ -12,6 +12,8 @@ PARTLY_DONE = 8
 BAD_SETTING = 78  # pynori.config.EXIT_BAD_SETTING
 INTERRUPTED = 130
 
+DOUBT = "pynori.doubt"  # In click's context, a message that turns DONE into PARTLY_DONE.
+
 MEANINGS = {
     DONE: "Success.",
     FAILED: "The operation failed.",

@@ -140,16 +140,19 @@ def restore(
 @click.option("--node", type=NODE_AS_GIVEN, help="The preferred node for the snapshots.")
 @click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
 @NAME
+@click.option("--replace", is_flag=True, help="Replace the schedule of this name.")
 def schedule(
     url: str, place: str, at: str, time_zone: str, keep_for: str | None, keep_last: int | None,
-    backup_key_file: Path | None, node: str | None, pin: bool, name: str,
+    backup_key_file: Path | None, node: str | None, pin: bool, name: str, replace: bool,
 ) -> None:  # fmt: skip
-    """Take snapshots of all shards to PLACE on a schedule. One of the same name is replaced."""
+    """Take snapshots of all shards to PLACE on a schedule."""
     task = {
         "Name": name, "FullBackupFrequency": at, "TimeZone": time_zone, "MentorNode": node, "PinToMentorNode": pin,
         "RetentionPolicy": {"MinimumBackupAgeToKeep": keep_for, "MinimumBackupCountToKeep": keep_last},
     }  # fmt: skip
     with server_at(url) as client:
+        if not replace and any(entry["Name"] == name for entry in client.get_json(f"{SHARDS}/schedules")["Schedules"]):
+            end(exit_codes.CONFLICT, f"the schedule '{name}' already exists. Use --name to add another, or --replace.")
         client.call("PUT", f"{SHARDS}/schedules", task | _settings(place, backup_key_file))
         stored = client.get_json(f"{SHARDS}/schedules")["Schedules"]
     show(*(line for entry in stored if entry["Name"] == name for line in _lines(entry)))

@@ -14,11 +14,12 @@ from pathlib import Path
 import click
 
 from pynori import __version__
+from pynori.cli import exit_codes
 
 # subcommand -> (module of pynori.cli, line of help), in the order of the help text
 VERBS: dict[str, tuple[str, str]] = {
     "serve": ("serve", "Run the server."),
-    "import": ("import_rows", "Import a CSV, JSON or Excel file, or a RavenDB dump."),
+    "import": ("import_rows", "Import a CSV, JSON, Excel or Parquet file, or a RavenDB dump."),
     "export": ("export", "Export a database as JSON lines or as a RavenDB dump."),
     "query": ("query", "Run a query and output a table, JSON, CSV or Parquet."),
     "copy": ("copy", "Copy a database from a folder or a server to a new one."),
@@ -76,6 +77,18 @@ class Verbs(click.Group):
             hint = f" Did you mean '{near[0]}'?" if near else " See: pynori --help"
             raise click.UsageError(f"unknown subcommand '{args[0]}'.{hint}")
         return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> None:
+        """Run a subcommand. If it has succeeded with data that may be incomplete, say so and exit with 8."""
+        try:
+            super().invoke(ctx)
+        except SystemExit as ending:
+            if ending.code or exit_codes.DOUBT not in ctx.meta:
+                raise
+        if exit_codes.DOUBT in ctx.meta:
+            from pynori.cli.terminal import end
+
+            end(exit_codes.PARTLY_DONE, ctx.meta[exit_codes.DOUBT])
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Subcommands"):

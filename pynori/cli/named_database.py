@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import click
+
 import pynori
 from pynori import errors
 from pynori.cli import exit_codes
@@ -16,7 +18,7 @@ from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
 from pynori.client.backend import ServerBackend
 from pynori.client.http import HttpClient, with_query
-from pynori.runtime.files.folders import OneShardWarning
+from pynori.runtime.files.folders import OneMemberWarning, OneShardWarning
 from pynori.security.key_ring import is_encrypted
 
 CODES = {
@@ -36,19 +38,28 @@ def database_at(place: str) -> Iterator[pynori.Database]:
     require_owner(Path(place))
     with ending_on_errors():
         key = key_of(Path(place))
-        with refusing_shards():
+        with requiring_whole_database():
             opened = pynori.open(place, create=False, cache="none", topology_cache=False, key=key, **tls_keywords())
         with opened:
             yield opened
 
 
 @contextmanager
-def refusing_shards() -> Iterator[None]:
-    """End the program if the block opens the folder of one shard, whose documents would pass for the database."""
+def requiring_whole_database() -> Iterator[None]:
+    """End the program if the block opens the folder of one shard, whose documents would pass for the database.
+
+    The folder of one member of a strong database may be all that is left of it. So that is used, with exit code 8.
+    """
     try:
-        with warnings.catch_warnings():
+        with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("error", OneShardWarning)
+            warnings.simplefilter("always", OneMemberWarning)
             yield
+        for doubt in caught:
+            if doubt.category is OneMemberWarning:
+                click.get_current_context().meta[exit_codes.DOUBT] = str(doubt.message)
+            else:
+                warnings.showwarning(doubt.message, doubt.category, doubt.filename, doubt.lineno)
     except OneShardWarning as warning:
         end(exit_codes.FAILED, f"{warning}. Use the database through its server, or rescue it with `pynori salvage`.")
 

@@ -118,6 +118,9 @@ def check(
     text = None if file is None else _read(file)
     with database_at(database) as db:
         report = db.collection(collection).check_schema(text, errors_max=errors, limit=limit, start_etag=start_etag)
+        is_known = report.checked_count or start_etag or stored_text(db.backend.operations, collection) is not None
+    if not is_known:
+        end(exit_codes.NOT_FOUND, f"collection '{collection}' has neither documents nor a schema")
     if as_json:
         print_json(**msgspec.structs.asdict(report))
     else:

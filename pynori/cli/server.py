@@ -99,9 +99,9 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS, token: str | None =
         _end_for(error)
 
 
-def node_with(url: str, database: str) -> str:
+def node_with(url: str, database: str, token: str | None = None) -> str:
     """Return `url` if that node holds the database, and otherwise the URL of the database's first member."""
-    with server_at(url) as client, suppress(RequestFailed):  # the next request says what is wrong
+    with server_at(url, token=token) as client, suppress(RequestFailed):  # the next request says what is wrong
         nodes = client.get_json(with_query("/topology", name=database))["Nodes"]
         if nodes and all(each["Url"] != client.url for each in nodes):
             tag = client.get_json("/cluster/topology")["NodeTag"]

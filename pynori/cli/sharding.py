@@ -87,10 +87,14 @@ def status(url: str, name: str, as_json: bool) -> None:
 @click.argument("name")
 @click.argument("count", type=COUNT)
 @click.option("--replication-factor", type=click.IntRange(1), help="The number of nodes that hold each new shard.")
+@click.option("--allow-duplicates", is_flag=True, help="Accept that unique fields then bind only pynori.open.")
 @resharding_options
-def divide(url: str, name: str, count: int, replication_factor: int | None, **options: Any) -> None:
+def divide(
+    url: str, name: str, count: int, replication_factor: int | None, allow_duplicates: bool, **options: Any
+) -> None:
     """Divide database NAME evenly among COUNT new shards. An unsharded database becomes a sharded one."""
-    _warn_of_unique_rules(url, name)
+    if not allow_duplicates:
+        _refuse_unique_rules(url, name)
     _reshard(url, name, "divide", {"shards": count, "replicationFactor": replication_factor}, **options)
 
 
@@ -177,14 +181,17 @@ def _bytes(megabytes: float) -> int:
     return max(1, round(megabytes * limits.MIB)) if megabytes else 0
 
 
-def _warn_of_unique_rules(url: str, name: str) -> None:
-    """Name the collections whose unique rules will bind only some writers. The resharding reports any error."""
+def _refuse_unique_rules(url: str, name: str) -> None:
+    """End the program if shards would weaken a unique rule. The resharding reports any other error."""
     with server_at(url) as client, suppress(RequestFailed):
+        if client.get_json(with_query("/databases", name=name)).get("IsSharded"):
+            return
         rules = client.get_json(database_path(name, "/unique"))["Rules"]
         if collections := ", ".join(sorted({rule["Collection"] for rule in rules})):
-            say(
-                f"warning: on shards, the unique fields of {collections} are checked only for writes of pynori.open. "
-                "Imports and other clients can store duplicates."
+            end(
+                exit_codes.FAILED,
+                f"on shards, the unique fields of {collections} are checked only for writes of pynori.open, so "
+                "imports and other clients can store duplicates. To accept that, add --allow-duplicates.",
             )
 
 

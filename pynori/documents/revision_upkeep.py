@@ -14,6 +14,7 @@ from functools import partial
 from typing import TypeVar
 
 import msgspec
+from pynori_core.bulk import wire_ticks_of
 from pynori_core.documents import Batch, DocumentSnapshot, StreamItem, key_of
 
 from pynori import limits
@@ -52,6 +53,9 @@ from pynori.errors import (
 )
 
 Found = TypeVar("Found")
+
+# In a revision's metadata, the time at which a dump brought it into a database that had a history of its own.
+IMPORTED_AT = "@imported-at"
 
 
 @dataclass(slots=True)
@@ -269,8 +273,9 @@ class _Revert:
     def _add(self, batch: Batch, snapshot: DocumentSnapshot, newest: StreamItem) -> bool:
         """Add the commands that revert a document, or warn and return False."""
         earlier = history(snapshot, newest.id, before=self._moment)
-        target = next((revision for revision in earlier if not revision.item_flags & Flag.CONFLICTED), None)
-        if reason := _reason_not_to_revert(snapshot, self._rules, newest, target, self._last_etag):
+        own = (revision for revision in earlier if not _is_imported_after(snapshot, revision, self._moment))
+        target = next((revision for revision in own if not revision.item_flags & Flag.CONFLICTED), None)
+        if reason := _reason_not_to_revert(snapshot, self._rules, newest, target, self._last_etag, self._moment):
             self._warn(newest, f"{reason}.")
             return False
         _add_revert(batch, snapshot, newest.id, target, self._moment)
@@ -292,8 +297,22 @@ class _Revert:
         self._tally.warn(newest.id, f"The document was left unchanged: {reason}")
 
 
+def _is_imported_after(snapshot: DocumentSnapshot, revision: StreamItem, moment: int) -> bool:
+    """Return whether a revision came with a dump after `moment`, whatever its own time is."""
+    if not revision.item_flags & Flag.FROM_OLD:
+        return False
+    metadata = members_of(members_of(json_of(snapshot, revision, metadata_only=True))["@metadata"])
+    imported_at = msgspec.json.decode(metadata.get(IMPORTED_AT, b"null"))
+    return isinstance(imported_at, str) and wire_ticks_of(imported_at.encode()) > moment
+
+
 def _reason_not_to_revert(
-    snapshot: DocumentSnapshot, rules: RevisionRules, newest: StreamItem, target: StreamItem | None, last_etag: int
+    snapshot: DocumentSnapshot,
+    rules: RevisionRules,
+    newest: StreamItem,
+    target: StreamItem | None,
+    last_etag: int,
+    moment: int,
 ) -> str:
     """Return why a document cannot be reverted, or "" if it can.
 
@@ -305,11 +324,20 @@ def _reason_not_to_revert(
     present = snapshot.head(newest.id) or next(history(snapshot, newest.id), newest)
     if present.etag > last_etag:
         return "it has changed since the revert began"
-    if target is None:
-        oldest = snapshot.extensions(Kind.REVISION, newest.id, count=1, bodies=False)
-        if not oldest or not oldest[0].item_flags & Flag.CREATION:
-            return "it has no revision of that time, and may be older than its revisions"
+    if target is None and not _begins_with_creation(snapshot, newest.id, moment):
+        return "it has no revision of that time, and may be older than its revisions"
     return ""
+
+
+def _begins_with_creation(snapshot: DocumentSnapshot, id: str, moment: int) -> bool:
+    """Return whether a document's history goes back to its creation, apart from what was imported after `moment`."""
+    start = 0
+    while heads := snapshot.extensions(Kind.REVISION, id, start=start, count=limits.REVISIONS_STEP, bodies=False):
+        for head in heads:
+            if not _is_imported_after(snapshot, head, moment):
+                return bool(head.item_flags & Flag.CREATION)
+        start += len(heads)
+    return False
 
 
 def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: StreamItem | None, moment: int = 0) -> None:
@@ -334,6 +362,7 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
         batch.delete(id)
         present = None
     metadata.pop("@timeseries-snapshot", None)
+    metadata.pop(IMPORTED_AT, None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
     extension_commands: list[ExtensionCommand] = []
     if not target.item_flags & Flag.CONFLICTED:  # A conflict's revision does not list the document's extensions.

@@ -39,6 +39,22 @@ class CatalogTarget:
     def __init__(self, indexes: Indexes) -> None:
         self.indexes = indexes
 
+    async def stored_record(self) -> Mapping[str, Any]:
+        """Return the fields of the database record that this target has."""
+        return {}
+
+    async def replaced_rules(self, name: str, value: Any) -> list[str]:
+        """Describe what `put_record_part` would replace by something else."""
+        return []
+
+    async def subscription_query(self, name: str) -> str | None:
+        """Return the query of a subscription, or None if there is none of this name."""
+        return None
+
+    async def stored_value(self, key: str) -> bytes | None:
+        """Return the JSON of a compare-exchange value, or None."""
+        return None
+
     async def put_record_part(self, name: str, value: Any) -> None:
         """Store the field `name` of the database record."""
         raise InvalidArgument("only a server has this part of the database record")

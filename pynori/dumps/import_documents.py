@@ -1,6 +1,7 @@
 """Imports the documents of a dump, with their attachments.
 
-Each document keeps its time of modification, and gets a new change vector.
+Each document keeps its time of modification, and gets a new change vector. Only where the database has a history of
+its own (`Writes.joins_history`), a changed document is an ordinary write.
 
 There are two paths. If the options neither filter nor transform documents, the engine takes runs of plain documents
 straight from the dump's text (`short_cut`). Any other document goes through `add`, which decodes its metadata and
@@ -29,6 +30,7 @@ from pynori.dumps.reader import ShortCut
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
+from pynori.importer.contents import is_same_document
 from pynori.text.filters import lower
 
 KIND = "Documents"
@@ -51,7 +53,8 @@ class DocumentImport:
     @property
     def short_cut(self) -> ShortCut | None:
         """The fast path for `DumpReader.elements`, or None if the options require a look at each document."""
-        return None if self._options.looks_at_documents or self._options.collections else self._take_plain
+        is_plain = not (self._options.looks_at_documents or self._options.collections or self._writes.has_history)
+        return self._take_plain if is_plain else None
 
     def _take_plain(self, text: bytes, start: int) -> int:
         """Add the run of plain documents at `start` to the current batch, and return the offset after it."""
@@ -130,6 +133,9 @@ class DocumentImport:
         id, commands = metadata.id, []
         ticks = metadata.ticks if metadata.last_modified else 0
         flags = self._flags_with_history if metadata.has_flag("HasRevisions") else self._flags
+        if self._writes.joins_history(metadata.collection_name) and not self._is_stored(id, json):
+            ticks = 0
+            flags = 0
         for listed in self._contents.attachments(KIND, metadata):
             with self._writes.item(KIND, f"attachment '{listed.name}' of '{id}'"):
                 commands.append(put_attachment(id, listed.name, listed.content_type or "", Upload(listed.content, b"")))
@@ -154,6 +160,13 @@ class DocumentImport:
         if "Tombstones" not in self._options.types:
             return write
         return write._replace(instead=lambda: [write._replace(add=replace)])
+
+    def _is_stored(self, id: str, json: bytes) -> bool:
+        if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return False
+        with snapshot_with(self._writes.database, id) as snapshot:
+            stored = snapshot.get(id)
+        return stored is not None and is_same_document(stored.json, json)
 
     def _note_refusal(self, metadata: Metadata) -> None:
         """Remember the id of a refused document, if later sections of the dump could otherwise write under it.

@@ -24,12 +24,14 @@ from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.export.versions import conflict_item, revision_item, with_metadata
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.names import find_named
+from pynori.documents.revision_upkeep import IMPORTED_AT
 from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
 from pynori.dumps.elements import RENAMED_TO, ConflictVersion, Tombstone, decoded, metadata_of
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
+from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
 _SEPARATOR = "\x1e"  # between the parts of a tombstone's key
@@ -61,6 +63,7 @@ class VersionImport:
         self._writes = writes
         self._contents = contents
         self._selection = Selection(writes.database, writes.options, writes.result.clock)
+        self._began_at = wire_time(writes.result.clock.now())
         self._revisions: list[tuple[str, bytes]] = []  # ids and items of the next frame
         self._revisions_bytes = 0
         self._begun: set[str] = set()  # ids in conflict of which one version is stored
@@ -86,6 +89,8 @@ class VersionImport:
         json = transformed
         if metadata.collection_renamed_to:
             json = with_metadata(json, {RENAMED_TO: None})
+        if self._writes.joins_history(metadata.collection_renamed_to or metadata.collection_name):
+            json = with_metadata(json, {IMPORTED_AT: self._began_at})
         self._writes.require_accepted(metadata.id)
         attachments = self._contents.attachments("RevisionDocuments", metadata)
         if metadata.attachments:
@@ -193,6 +198,8 @@ class VersionImport:
             return None
         last = next(history(snapshot, id), None)
         ticks = moment_ticks(tombstone.last_modified, "'LastModified'") if tombstone.last_modified else 0
+        if self._writes.joins_history(present.collection):
+            ticks = 0
 
         def delete(batch: Batch) -> None:
             batch.flags = Flag.INTERIM if last is not None and is_deletion(last) else 0

@@ -3,18 +3,24 @@
 `reader.py` splits the file into *sections*, such as `Docs`, and their *elements*, which are JSON objects. The
 `import_*` modules turn elements into writes, and `writes.py` commits those in batches. An element that is refused is
 left out and reported in the result. Any other error ends the import.
+
+Unless the dump may replace what differs, `clashes.py` reads all of it first.
 """
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import IO
 
+from pynori import limits
+from pynori.documents.export.lookups import count_documents
 from pynori.dumps import legacy
 from pynori.dumps.catalog import CatalogTarget
+from pynori.dumps.clashes import ClashSearch
 from pynori.dumps.import_catalog import CatalogImport
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.import_documents import DocumentImport
@@ -23,7 +29,10 @@ from pynori.dumps.import_versions import VersionImport
 from pynori.dumps.reader import SECTIONS, DumpReader, open_dump
 from pynori.dumps.result import Progress, kind_of
 from pynori.dumps.writes import REFUSALS, Writes
-from pynori.errors import InvalidArgument, OperationCanceled, with_our_errors
+from pynori.errors import DiskFull, InvalidArgument, LimitExceeded, OperationCanceled, with_our_errors
+from pynori.importer.source import PulledStream
+from pynori.parts.revisions import revision_rules
+from pynori.security.sealed_temporary import temporary_file
 
 _NAMES = [
     re.compile(rb'"(?:%b)"\s*:\s*"((?:[^"\\]|\\.){1,200})' % fields)
@@ -38,9 +47,42 @@ def run_import(file: IO[bytes], target: CatalogTarget, writes: Writes, report: C
     end the import.
     """
     progress = Progress(writes.result, writes.options.items_per_s_max, report)
-    with closing(writes), open_dump(file, writes.options.key, progress) as reader:
-        _Import(reader, writes, target).run()
+    options = writes.options
+    with closing(writes), ExitStack() as stack:
+        if options.is_guarded:
+            database = writes.database
+            has_documents = bool(database.last_etag or writes.on_loop(partial(count_documents, database)))
+            if has_documents:
+                writes.revision_rules = revision_rules(dict(writes.on_loop(target.stored_record)))
+            if options.collections or not options.replaces:
+                is_encrypted = database.options.key is not None
+                kept = temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted)
+                with open_dump(_keeping(file, stack.enter_context(kept)), options.key, progress) as reader:
+                    ClashSearch(reader, writes, target, has_documents).run()
+                kept.seek(0)
+                file = kept
+        with open_dump(file, options.key, progress) as reader:
+            _Import(reader, writes, target).run()
     writes.result.end()
+
+
+def _keeping(file: IO[bytes], kept: IO[bytes]) -> IO[bytes]:
+    """Return a stream that reads `file`, and writes the same bytes to `kept` for a second pass."""
+
+    def read(size: int) -> bytes:
+        piece = file.read(size)
+        if kept.tell() + len(piece) > limits.IMPORT_SPOOL_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"a dump of more than IMPORT_SPOOL_SIZE_BYTES_MAX ({limits.IMPORT_SPOOL_SIZE_BYTES_MAX}) cannot be "
+                "compared with the database first. Import all of it with --replace."
+            )
+        try:
+            kept.write(piece)
+        except OSError as error:
+            raise DiskFull(f"the dump cannot be kept for its comparison: {error.strerror}") from error
+        return piece
+
+    return io.BufferedReader(PulledStream(read))
 
 
 class _Import:

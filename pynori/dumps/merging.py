@@ -46,6 +46,31 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
     return merged
 
 
+def replaced_rules(field: str, stored: object, imported: Configuration) -> list[str]:
+    """Describe each rule of a stored part that would no longer apply after `merge_configuration`."""
+    if not isinstance(stored, Mapping) or field == "DocumentsCompression":  # That is only ever widened.
+        return []
+    merged = merge_configuration(field, stored, imported)
+    by_collection = _BY_COLLECTION.get(field, ())
+    replaced = [
+        f"'{member}' in {field}"
+        for member, value in stored.items()
+        if member not in (*by_collection, "Etag") and value is not None and merged.get(member) != value
+    ]
+    fallback = stored.get("Default") if field == "Revisions" else None
+    for member in by_collection:
+        rules = {to_lower(name): rule for name, rule in _table(stored, member).items()}
+        for name, rule in _table(merged, member).items():
+            earlier = rules.get(to_lower(name), fallback)
+            if earlier is not None and _without_time(earlier) != _without_time(rule):
+                replaced.append(f"the rule of '{name}' in {field}")
+    return replaced
+
+
+def _without_time(rule: Configuration) -> Configuration:
+    return {member: value for member, value in rule.items() if member != "LastModifiedTime"}
+
+
 def _table(configuration: Configuration, member: str) -> Mapping[str, Any]:
     """Return the rules of a member by collection, without malformed ones. Versions up to 0.2.0 stored schemas
     unchecked.

@@ -38,6 +38,7 @@ class _Given(msgspec.Struct, rename="pascal"):
     transform_script: str | None = None
     transform_versions: bool | None = None
     include_secrets: bool | None = None
+    replace: bool | None = None
     encryption_key: str | None = None
     compression_algorithm: str | None = None
     max_read_ops_per_second: int | None = None
@@ -60,6 +61,9 @@ class DumpOptions:
     # The defaults of the next two are RavenDB's behaviour. The command line and the Studio send the opposite.
     transforms_versions: bool = False  # The script also runs on revisions and on versions in conflict.
     include_secrets: bool = True  # An export has the connection strings, and the tasks that use them.
+    # Whether the caller has said if the dump may replace what differs. RavenDB's clients do not, and it then does.
+    is_guarded: bool = False
+    replaces: bool = True
     key: Key | None = None
     is_gzip: bool = False
     items_per_s_max: int = 0  # 0: no bound
@@ -104,6 +108,8 @@ class DumpOptions:
             script=(given.transform_script or "").strip(),
             transforms_versions=bool(given.transform_versions),
             include_secrets=given.include_secrets is not False,
+            is_guarded=given.replace is not None,
+            replaces=given.replace is not False,
             key=Key(given.encryption_key, "'EncryptionKey'") if given.encryption_key else None,
             is_gzip=compression == "gzip",
             items_per_s_max=given.max_read_ops_per_second or 0,

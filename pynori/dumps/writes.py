@@ -23,6 +23,7 @@ from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
+from pynori.documents.revisions import RevisionRules
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import (
@@ -82,6 +83,8 @@ class Writes:
         self.result = result
         self.spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump was skipped
         self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
+        # The rules under which the database keeps a history of its own, which the import must not rewrite.
+        self.revision_rules = RevisionRules()
         self.batch = Batch()
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")
@@ -102,6 +105,17 @@ class Writes:
             raise
         except REFUSALS as error:
             self.result.leave_out(kind, what, error)
+
+    @property
+    def has_history(self) -> bool:
+        return bool(self.revision_rules.default or self.revision_rules.collections)
+
+    def joins_history(self, collection: str) -> bool:
+        """Return whether writes to a collection happen now and make revisions, so that a revert can undo them."""
+        if not self.has_history or len(collection.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return False
+        rule = self.revision_rules.of(collection)
+        return rule is not None and rule.enabled
 
     def require_accepted(self, id: str) -> None:
         """Raise InvalidArgument if the dump's document was left out, so that its extensions do not reach another."""

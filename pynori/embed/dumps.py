@@ -21,7 +21,7 @@ from pynori.documents.time_rules import EXPIRATION
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
 from pynori.dumps.importing import run_import
-from pynori.dumps.merging import merge_configuration
+from pynori.dumps.merging import merge_configuration, replaced_rules
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
@@ -133,6 +133,18 @@ class _FolderTarget(CatalogTarget):
         store = FolderStore(read_configuration(directory, self._key).get(RECORD_FIELD, ()), self._save_subscriptions)
         tasks = TaskRunner(Host(DeletionClock(), ClockWatch(DeletionClock())))
         self._subscriptions = Subscriptions(database, tasks, store)
+
+    async def stored_record(self) -> Mapping[str, Any]:
+        return read_configuration(self._directory, self._key)
+
+    async def replaced_rules(self, name: str, value: Any) -> list[str]:
+        if name not in CONFIGURATIONS or not isinstance(value, dict):
+            return []
+        return replaced_rules(name, (await self.stored_record()).get(name), CONFIGURATIONS[name](value))
+
+    async def subscription_query(self, name: str) -> str | None:
+        entry = self._subscriptions.store.get(name)
+        return None if entry is None else str(entry["Query"])
 
     async def put_subscription(self, state: Mapping[str, Any]) -> None:
         if data_directory_of(self._directory) is not None:

@@ -32,7 +32,7 @@ from pynori.errors import (
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
-from pynori.runtime.files.folders import OneShardWarning, sync_directory
+from pynori.runtime.files.folders import OneMemberWarning, OneShardWarning, sync_directory
 from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
@@ -138,6 +138,7 @@ def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
         warnings.warn(
             f"'{directory}' is a member of a strong database, and may lack its latest commits. A write here never "
             "reaches the other members: the node will put these files aside, and take a copy.",
+            OneMemberWarning,
             stacklevel=1,
         )
 

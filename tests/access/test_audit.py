@@ -73,7 +73,7 @@ def outcomes(node: Node, client: Client) -> list[str]:
         ("POST /databases/own/smuggler/import", b'{"Docs":[', "failed"),
         ("POST /databases/own/import?collection=Words", b"word\none\n", "done"),
         ("POST /admin/compact", {"DatabaseName": "missing"}, "failed"),
-        ("POST /admin/restore/database", {"DatabaseName": "own", "BackupLocation": "missing"}, "failed"),
+        ("POST /admin/restore/stream", b"{}\n", "failed"),
     ],
 )
 def test_the_outcome_of_long_work(node: Node, monkeypatch: pytest.MonkeyPatch, line: str, body, outcome: str) -> None:

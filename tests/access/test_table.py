@@ -50,7 +50,7 @@ UNUSUAL = {
         "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console, "
         "POST /admin/cluster/resume-voting, POST /admin/cluster/node/keep, POST /admin/cluster/node/replace, "
         "GET /admin/cluster/node/replace/preview, POST /admin/cluster/node/locate, "
-        "POST /admin/certificates/replace-cluster-cert/preview"
+        "POST /admin/certificates/replace-cluster-cert/preview, POST /admin/cluster/resume-tasks"
     ),
 }
 

@@ -273,7 +273,7 @@ def test_an_import_leaves_out_the_extensions_of_a_refused_document(place: str, n
     with pynori.open(place) as db:
         db.collection("Users").counters("users/old").increment("likes", 100)
         db.collection("Users").attachments("users/old").put("photo", b"ours")
-    run("import", tmp_path / name, *target_options(place), code=exit_codes.PARTLY_DONE)
+    run("import", tmp_path / name, *target_options(place), "--replace", code=exit_codes.PARTLY_DONE)
     with pynori.open(place) as db:
         users = db.collection("Users")
         for id, likes, photo in (("users/old", 100, b"ours"), ("users/sound", 5, b"theirs")):

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 import pynori
-from pynori.cli import exit_codes
+from pynori.cli import copy, exit_codes
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
 from pynori.errors import DatabaseDoesNotExist, DuplicateValue
@@ -43,12 +43,16 @@ def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
             "rows/2-A  茶\\u001b\\n  200",
         ]
         rows = list(csv.reader(io.StringIO(run(*asked, "--csv").stdout)))
-        assert rows[:3] == [["id", "name", "n"], ["rows/1-A", "'=1+1", "-1"], ["rows/2-A", "茶\x1b\n", "200"]]
+        assert [row[:3] for row in rows[:3]] == [
+            ["@id", "name", "n"],
+            ["rows/1-A", "'=1+1", "-1"],
+            ["rows/2-A", "茶\x1b\n", "200"],
+        ]
         assert [each["n"] for each in json.loads(run(*asked, "--json").stdout)["results"]] == [-1, 200]
         run(*asked, "--parquet", tmp_path / "rows.parquet")
         assert pyarrow.parquet.read_table(tmp_path / "rows.parquet")["n"].to_pylist() == [-1, 200]
     server, _, name = url.rpartition("/")
-    assert "0 results" in run("query", "--url", server, "--database", name, "from Rows").output
+    assert "'Rows'" in run("query", "--url", server, "--database", name, "from Rows", code=exit_codes.NOT_FOUND).output
     assert "column 11" in run("query", url, "from Rows !", code=exit_codes.FAILED).output
     run("query", tmp_path / "none", "from Rows", code=exit_codes.NOT_FOUND)
     run("query", f"{dead_url}/Shop", "from Rows", code=exit_codes.NOT_REACHABLE)
@@ -58,8 +62,6 @@ def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
 
 def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     """With versions, times, attachments, indexes and the position of a watch; no id is given again."""
-    run("copy", url, url, code=exit_codes.CONFLICT)
-    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         rows = db.collection("Rows")
         rows.delete(rows.put_many({"n": n} for n in range(5_000))[-1])
@@ -127,7 +129,6 @@ def configurations_of(place: Path | str) -> dict[str, object]:
 
 def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> None:
     """Every configuration goes to a server and back, and copying adds no revision."""
-    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         users = db.collection("Users", unique=["name"])
         users.keep_revisions(5)
@@ -153,6 +154,33 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
                 users.put({"name": "Ada"})
             users.put({"name": "Bob", "@metadata": {"@expires": "2001-01-01T00:00:00Z"}}, id="users/bob")
             assert users.get("users/bob") is None
+
+
+@pytest.mark.parametrize("use", ["deleted document", "rule", "value", "late write"])
+def test_a_copy_replaces_no_database_that_has_been_used(tmp_path: Path, url: str, monkeypatch, use: str) -> None:
+    server, _, name = url.rpartition("/")
+    with pynori.open(tmp_path / "db") as source:
+        source.put("copied", {})
+    with pynori.open(url) as db, HttpClient(server) as client:
+        if use == "deleted document":
+            db.put("own", {})
+            db.delete("own")
+        elif use == "rule":
+            db.collection("Rows").keep_revisions(3)
+        elif use == "value":
+            client.call("PUT", f"/databases/{name}/cmpxchg?key=lock&index=0", {"Object": 1})
+        else:
+
+            def write_at_end(backups, frames_of=copy.frames_of):
+                *frames, last = frames_of(backups)
+                yield from frames
+                db.put("own", {})
+                yield last
+
+            monkeypatch.setattr(copy, "frames_of", write_at_end)
+        run("copy", tmp_path / "db", url, code=exit_codes.CONFLICT)
+        assert db.get("copied") is None and (db.get("own") is not None) == (use == "late write")
+        db.put("next", {})
 
 
 def test_a_copy_has_values_and_identities_or_is_refused(tmp_path: Path, url: str) -> None:

@@ -75,7 +75,7 @@ def test_archived_documents_stay_archived(tmp_path: Path) -> None:
         assert await asyncio.to_thread(archived, "--database", "posted", *url) == ["old", "torn"]
 
     run(tmp_path, steps)
-    with pynori.open(tmp_path / "jsonl") as folder:
+    with pynori.open(tmp_path / "jsonl", allow_partial=True) as folder:
         assert len(folder.query("from Users where n > 0")) == 1
 
 

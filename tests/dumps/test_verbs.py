@@ -81,18 +81,18 @@ def test_mistakes(run, filled) -> None:
 
 
 def test_an_encrypted_folder_leaves_nothing_readable(run, tmp_path: Path) -> None:
-    """Also the notes of an import of rows that has broken off, with which the next run doubles nothing."""
+    """Also the notes of an import of rows with a rejected one, with which the next run doubles nothing."""
     Path("key").write_text(KEY.text())
     target = "--folder vault --key-file key --create"
     run(f"import - {target}", input=dump_of(Docs=[document(MARKER)]))
     rows = Path("rows.json.gz")
     own = json.dumps(document(f"{MARKER}/own"))
-    rows.write_bytes(gzip.compress(f'[{{"n":1}},\n{{"n":2}},\n{own},\n{{"n":'.encode()))
-    run(f"import {rows} {target} --collection {MARKER}", 1)
+    rows.write_bytes(gzip.compress(f'[{{"n":1}},\n{{"n":2}},\n{own},\n7]'.encode()))
+    run(f"import {rows} {target} --collection {MARKER}", 8)
     assert len(list(tmp_path.glob("rows.json.gz.import-*"))) == 2 and not files_with(tmp_path)
-    rows.write_bytes(gzip.compress(f'[{{"n":2}},{{"n":1}},{own},{own}]'.encode()))
+    rows.write_bytes(gzip.compress(f'[{{"n":2}},{{"n":1}},{own}]'.encode()))
     said = run(f"import {rows} {target} --collection {MARKER}").output
-    assert "2 rows are known" in said and f"{MARKER}/own" in said
+    assert "2 rows are known" in said
     assert run("export --folder vault --key-file key --in-the-clear").output.count('"n":') == 2
     assert "--key-file" in run("export --folder vault", 1).output
 

@@ -60,6 +60,14 @@ def restore(db, name, file, **fields):
     return db.server.ask("GET", "/operations/state", id=id)
 
 
+def failure_of(db, file):
+    """Return why a restore fails, whether its request or its operation says so."""
+    try:
+        return restore(db, "refused", file)["Result"]["Message"]
+    except Refused as refusal:
+        return str(refusal)
+
+
 @contextmanager
 def restored(db, file, **fields):
     name = f"{db.name}-{file.name[:26]}"
@@ -160,7 +168,8 @@ def test_a_restore_leaves_the_kept_files_of_a_deleted_shard_alone(cluster, tmp_p
     db = cluster.create(3)
     db.store({f"things/{number}": {} for number in range(9)})
     file = back_up(db, tmp_path)
-    assert "existing database" in restore(db, db.name, file)["Result"]["Message"]
+    with pytest.raises(Refused, match="existing database"):
+        restore(db, db.name, file)
     db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": False})
     folders = [node.directory / "Databases" / f"{db.name}${number}" for number, node in enumerate(cluster.nodes)]
     assert "the files of a deleted database are in" in restore(db, db.name, file)["Result"]["Message"]
@@ -191,11 +200,11 @@ def test_a_missing_shard_and_a_single_shard_are_refused_by_name(db, tmp_path):
     (tmp_path / "alone").mkdir()
     disguised = Path(shutil.copy(part, tmp_path / "alone" / full.name))
     for file in (part, disguised):
-        assert "has only one shard" in restore(db, "refused", file)["Result"]["Message"]
+        assert "has only one shard" in failure_of(db, file)
 
     part.unlink()
     for file in (full, incremental):
-        assert "lacks shard 1" in restore(db, "refused", file)["Result"]["Message"]
+        assert "lacks shard 1" in failure_of(db, file)
     points = db.server.ask("POST", "/admin/restore/points", {"FolderPath": str(tmp_path / "set")})["List"]
     assert ["lacks shard 1" in point["Error"] for point in points] == [True, True]
     assert "refused" not in db.server.ask("GET", "/databases", namesOnly="true")["Databases"]
@@ -284,7 +293,8 @@ def test_the_commands_back_up_and_restore(db, tmp_path):
 
     db.store({f"things/{number}": {} for number in range(9)})
     assert pynori("backup", f"{db.url}/{db.name}", tmp_path / "set").returncode == 0
-    assert "was sharded, and a folder cannot be" in pynori("restore", tmp_path / "set", tmp_path / "folder").stderr
+    assert pynori("restore", tmp_path / "set", tmp_path / "folder").returncode == 0
+    assert "9 documents" in pynori("export", "--folder", tmp_path / "folder").stderr
     copy = Db(db.url, f"{db.name}-again")
     assert pynori("restore", tmp_path / "set", f"{db.url}/{copy.name}").returncode == 0
     assert exported(copy) == exported(db)

@@ -230,8 +230,9 @@ def test_merged_queries_of_transactions_run_beside_those_of_another_database(clu
         assert run_together(count_in_transactions, [db, other]) == [{1}, {1}]
 
 
-def test_a_division_warns_that_unique_fields_will_bind_only_some_writers(plain):
+def test_a_division_is_refused_if_unique_fields_would_bind_only_some_writers(plain):
     with pynori.open(f"{plain.url}/{plain.name}") as client:
         client.collection("Users", unique=["mail"]).put({"mail": "a"})
-    division = run("database", "shard", "divide", plain.name, "2", "--dry-run", "--url", plain.url)
+    division = run("database", "shard", "divide", plain.name, "2", "--dry-run", "--url", plain.url, code=1)
     assert "the unique fields of Users are checked only" in division.stderr
+    run("database", "shard", "divide", plain.name, "2", "--dry-run", "--allow-duplicates", "--url", plain.url)

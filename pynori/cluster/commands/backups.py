@@ -23,6 +23,7 @@ from pynori.letters import to_lower
 SERVER_WIDE = "backups"  # a key of the table `cluster`
 LIST_NAME = "PeriodicBackups"  # the field of a record that holds the tasks
 ORIGIN = "ServerWideTaskId"  # the field of a copy that names its original
+KEYS_FOLDER = "@key-value"  # stands for the key-value service where a task names a database
 
 
 class BackupTask(TaskDefinition):
@@ -99,6 +100,15 @@ def _store(view: View, tasks: list[Any], index: int) -> None:
         record = view.get("records", key)
         if (changed := with_server_wide(view, record)) is not record:
             view.put_record(changed, index)
+
+
+def copy_for_keys(shared: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return a server-wide task as a schedule of key-value snapshots, or None if it excludes the service."""
+    if KEYS_FOLDER in (shared["ExcludedDatabases"] or ()):
+        return None
+    frequency = shared["FullBackupFrequency"] or shared["IncrementalBackupFrequency"]
+    copy = _copy_for(KEYS_FOLDER, shared, shared["TaskId"])
+    return copy | {"FullBackupFrequency": frequency, "IncrementalBackupFrequency": None}
 
 
 def _copy_for(database: str, shared: Mapping[str, Any], task_id: int) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import levels
+from pynori.cluster.commands.backups import SERVER_WIDE
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
@@ -27,6 +28,7 @@ from pynori.cluster.model.keyvalue import (
     NODES,
     PLAN,
     SCHEDULES,
+    SERVER_WIDE_STATUSES,
     Value,
     is_stranded,
     members,
@@ -209,6 +211,12 @@ def put_status(view: View, fields: Fields, index: int) -> None:
     """Update the status of a snapshot schedule. fields: name and id of the schedule; status, the changed fields."""
     schedules = view.get("cluster", SCHEDULES) or {}
     schedule = schedules.get(fields["name"])
+    task_ids = {str(task["TaskId"]) for task in view.get("cluster", SERVER_WIDE) or ()}
+    if (id := str(fields["id"])) in task_ids:
+        statuses = view.get("cluster", SERVER_WIDE_STATUSES) or {}
+        kept = {task_id: status for task_id, status in statuses.items() if task_id in task_ids}
+        view.put("cluster", SERVER_WIDE_STATUSES, kept | {id: kept.get(id, {}) | fields["status"]})
+        return
     if schedule is None or schedule["id"] != fields["id"]:
         raise InvalidArgument(f"there is no snapshot schedule '{fields['name']}'")
     changed = schedule | {"status": schedule["status"] | fields["status"]}

@@ -49,7 +49,6 @@ class Feature:
     KEPT_FILES: Final = 5  # The state notes where a deletion has kept the files of an unsharded database.
     SHARD_ISOLATION: Final = 5  # A shard confirms the queries of transactions, and the documents of loads.
     SHARD_MOMENTS: Final = 5  # A shard holds a snapshot for several queries.
-    SHARD_PARCELS: Final = 5  # A shard gives and takes the items of `pynori copy`.
     SHARD_SCANS: Final = 5  # A shard lists a collection from its oldest change on.
     SHARD_VERIFICATIONS: Final = 5
     STRONG_DATABASES: Final = 5

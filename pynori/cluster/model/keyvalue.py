@@ -24,6 +24,7 @@ REFORMED_AT: Final = "kv/reformed_at"
 PLAN: Final = "kv/plan"
 SHARD: Final = "kv/shard/"
 SCHEDULES: Final = "kv/schedules"
+SERVER_WIDE_STATUSES = "server-wide snapshots"  # the status of the snapshots of each server-wide backup task, by its id
 
 # A node is lost when it has failed for so long that its shards get other replicas.
 ALIVE, SUSPECT, FAILED, LOST = "alive", "suspect", "failed", "lost"

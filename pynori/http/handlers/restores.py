@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,7 +18,7 @@ from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.order import RestoreOrder
 from pynori.backup.streams import Received
-from pynori.errors import InvalidArgument, OperationCanceled
+from pynori.errors import InvalidArgument, OperationCanceled, PynoriError
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.importer.source import PulledStream
@@ -26,6 +27,7 @@ from pynori.security.keys import Key
 from pynori.server.base.bodies import NUMBER, OBJECT, SWITCH, TEXT, not_supported, typed
 from pynori.server.base.operations import Operation
 from pynori.server.services.imports import LoopCalls
+from pynori.server.transfer.empty_targets import delete_unused, order_for_target
 from pynori.server.transfer.restores import Restore, check_new_name, find_files
 
 MISSING = {
@@ -59,7 +61,8 @@ async def start(request: Request) -> Response:
 async def start_from_stream(request: Request) -> Response:
     """Start a restore like `/admin/restore/database`, of the backup in the body, for `pynori copy`.
 
-    The body is a line of JSON with the options, and then the response of `/admin/backup/stream`.
+    The body is a line of JSON with the options, and then the response of `/admin/backup/stream`. The database
+    may exist on this node if it has never been used.
     """
     server, stream, received = request.server, request.stream, Received()
     assert stream is not None
@@ -71,12 +74,21 @@ async def start_from_stream(request: Request) -> Response:
         name = body.get("DatabaseName") or ""
         order = replace(_order_of(body, received), is_copy=True)
         request.note(database=name, source=str(received))
-        check_new_name(server, name)
+        if exists := server.state.records.has(name) or server.state.sharded.get(name) is not None:
+            order = await order_for_target(server, name, order)
+        else:
+            check_new_name(server, name)
         order = replace(order, last_file=await server.imports.run(operation, partial(received.receive, upload)))
         files = await asyncio.to_thread(find_files, order)
+        if exists:
+            await delete_unused(server, name)
     except BaseException as error:
         received.close()
         operation.fail(error if isinstance(error, Exception) else OperationCanceled("the client disconnected"))
+        if isinstance(error, PynoriError):
+            with suppress(PynoriError):  # The client reads no response before it has sent all.
+                while await stream.read():
+                    pass
         raise
     running = server.tasks.start(f"restore of {name}", Restore(server, name, order, operation).run(files))
     running.add_done_callback(lambda _: received.close())

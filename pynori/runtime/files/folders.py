@@ -32,6 +32,10 @@ _HEADER_OFFSETS = (0, 65_536)
 _HEADER_SIZE_BYTES = 512
 
 
+class OneMemberWarning(UserWarning):
+    """The folder that was opened is one member of a strong database."""
+
+
 class OneShardWarning(UserWarning):
     """The folder that was opened is one shard of a sharded database."""
 

@@ -21,7 +21,8 @@ from pynori.backup import names
 from pynori.backup.destinations import Destination, Folder
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.retention import Retention
-from pynori.cluster.model.keyvalue import SCHEDULES, Value
+from pynori.cluster.commands.backups import SERVER_WIDE, copy_for_keys
+from pynori.cluster.model.keyvalue import SCHEDULES, SERVER_WIDE_STATUSES, Value
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.letters import is_printable
 from pynori.runtime.files import filesystem
@@ -47,7 +48,14 @@ class Schedules:
         self._is_stopping = False
 
     def _all(self) -> Mapping[str, Value]:
-        schedules: Mapping[str, Value] = self._state.tables["cluster"].get(SCHEDULES, {})
+        """Return the schedules by name. Once the service has been written to, server-wide backup tasks count too."""
+        cluster = self._state.tables["cluster"]
+        schedules: dict[str, Value] = dict(cluster.get(SCHEDULES, {}))
+        if self._around.table.started:
+            for task in cluster.get(SERVER_WIDE) or ():
+                if copy := copy_for_keys(task):
+                    status = cluster.get(SERVER_WIDE_STATUSES, {}).get(str(task["TaskId"]), {})
+                    schedules[copy["Name"]] = {"id": task["TaskId"], "task": copy, "status": status}
         return schedules
 
     # ------------------------------------------------------------ definitions

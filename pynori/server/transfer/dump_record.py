@@ -10,7 +10,7 @@ The *steering* fields of an ETL task, which control its progress in this databas
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import filterfalse
 from typing import Any
@@ -19,7 +19,7 @@ from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
-from pynori.dumps.merging import SEPARATOR, merge_configuration
+from pynori.dumps.merging import SEPARATOR, merge_configuration, replaced_rules
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
@@ -61,6 +61,7 @@ STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
 ETL_KINDS = {kind.list_name: kind for kind in KINDS}
 WITH_SECRETS = (REPLICATIONS, *STRING_TYPES, *ETL_KINDS)  # A task cannot be stored without its connection string.
 FOR_OPERATORS = ("LockMode", *WITH_SECRETS)
+_OF_ONE_CLUSTER = {"TaskId", "Disabled", "MentorNode", "PinToMentorNode"}  # members of a task that are not imported
 NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
@@ -138,6 +139,28 @@ class RecordImport:
         else:
             raise InvalidArgument(NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not have this feature")
 
+    async def replaced_rules(self, field: str, value: Any) -> list[str]:
+        """Describe what `put` would replace by something else. Raises a PynoriError if `put` would refuse the value."""
+        field = field.removeprefix(OWN_PREFIX)
+        stored = self._state.records.shared(self._database).get(field)
+        is_allowed = self._options.is_operator if field in FOR_OPERATORS else self._options.is_admin
+        if not is_allowed or not is_set(field, stored) or stored == DEFAULTS.get(field):
+            return []
+        if field in CONFIGURATIONS:
+            imported = await asyncio.to_thread(CONFIGURATIONS[field], _typed(field, value, OBJECT))
+            return replaced_rules(field, stored, imported)
+        if field == SOLVER:
+            rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
+            return replaced_rules(field, stored, rules)
+        if field == "LockMode":
+            return [] if stored == value else ["the lock mode"]
+        if field == REPLICATIONS:
+            return _replaced_entries(field, _typed(field, stored, OBJECTS), _typed(field, value, OBJECTS))
+        if field in (*CODE, *STRING_TYPES):
+            old, new = (_typed(field, entries, NAMED_OBJECTS).values() for entries in (stored, value))
+            return _replaced_entries(field, old, new)
+        return []
+
     async def _change(self, field: str, change: Callable[[Record], None]) -> None:
         await self._state.records.update(self._database, change)
         self._result.updated[field + ("ConfigurationUpdated" if field in CONFIGURATIONS else "Updated")] = True
@@ -211,6 +234,8 @@ class RecordImport:
         kind = task_type("Replication")
         task = named(kind, {**dumped_task, "MentorNode": None, "PinToMentorNode": False})
         earlier = find_task(record, kind, 0, task["Name"])
+        if earlier and not self._options.replaces:
+            return  # It is equal, and must go on running.
         task["TaskId"] = earlier.id if earlier else 0
         task["Disabled"] |= self._options.disable_tasks
         put_task(record, kind, task, record["Etag"] + 1)
@@ -225,6 +250,19 @@ class RecordImport:
         if any(to_lower(other.name) == to_lower(task["Name"]) for _, other in etl_tasks(record)):
             raise InvalidArgument("the database has an ETL task of this name")
         put_task(record, kind, task, self._state.raft_index + 1)
+
+
+def _replaced_entries(
+    field: str, stored: Iterable[Mapping[str, Any]], imported: Iterable[Mapping[str, Any]]
+) -> list[str]:
+    """Describe the stored entries of a field that differ from the imported ones of the same name."""
+    by_name = {to_lower(str(entry.get("Name"))): entry for entry in stored}
+    replaced = []
+    for entry in imported:
+        earlier = by_name.get(to_lower(str(entry.get("Name"))), entry)
+        if any((earlier.get(member) or None) != (entry[member] or None) for member in entry.keys() - _OF_ONE_CLUSTER):
+            replaced.append(f"'{entry.get('Name')}' in {field}")
+    return replaced
 
 
 def _without_steering(task: Mapping[str, Any]) -> dict[str, Any]:

@@ -75,6 +75,20 @@ class _ClusterTarget(CatalogTarget):
         self._subscriptions = opened.subscriptions
         self._record = RecordImport(server, opened.name, options, result, is_empty)
 
+    async def stored_record(self) -> Mapping[str, Any]:
+        return self._state.records.shared(self._name)
+
+    async def replaced_rules(self, name: str, value: Any) -> list[str]:
+        return await self._record.replaced_rules(name, value)
+
+    async def subscription_query(self, name: str) -> str | None:
+        entry = self._subscriptions.store.get(name)
+        return None if entry is None else str(entry["Query"])
+
+    async def stored_value(self, key: str) -> bytes | None:
+        stored = None if key.lower().startswith(GUARD_PREFIX) else self._state.compare_exchange.get(self._name, key)
+        return None if stored is None else stored.value
+
     async def put_record_part(self, name: str, value: Any) -> None:
         await self._record.put(name, value)
 

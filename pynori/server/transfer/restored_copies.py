@@ -8,6 +8,7 @@ from pynori import limits
 from pynori.backup.cancellable_work import Check
 from pynori.backup.source import Origin
 from pynori.cluster.model import strong, topology
+from pynori.errors import Unavailable
 from pynori.server.server import Server
 
 
@@ -27,6 +28,8 @@ async def add_copies(server: Server, name: str, count: int, check: Check) -> Non
     """
     state = server.state
     while state.records.has(name) and strong.is_converting_in_place(state.records.shared(name)):
+        if state.away() and (reason := strong.conversion_of(state.records.shared(name)).waits_for):
+            raise Unavailable(f"it is not strong yet: {reason}")
         check()
         await asyncio.sleep(limits.BACKUP_POLL_MS / 1_000)
     shard_map = state.sharded.get(name)

@@ -113,8 +113,8 @@ class Restore:
         try:
             await add_copies(self._server, self._name, count, self._operation.check_killed)
         except PynoriError as error:
-            log.error("restore", f"{self._name} lacks some of its {count} copies: {error}", db=self._name)
-            return result | {"LeftOut": [*result.get("LeftOut", ()), f"some of its {count} copies: {error}"]}
+            log.error("restore", f"{self._name} does not have its copies yet: {error}", db=self._name)
+            return result | {"LeftOut": [*result.get("LeftOut", ()), f"the replication factor {count}: {error}"]}
         return result | {"ReplicationFactor": count}
 
     def _check(self) -> None:

@@ -176,6 +176,21 @@ def test_a_bucket_holds_an_encrypted_snapshot(tmp_path: Path, s3_settings: dict[
     run(tmp_path, steps)
 
 
+def test_a_server_wide_backup_covers_the_keys(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        [node] = await cluster.of(1)
+        task = {"Name": "all", "FullBackupFrequency": "* * * * * *", **at(tmp_path / "backups")}
+        await node.ask("PUT", "/admin/configuration/server-wide/backup", task)
+        await node.put(KEYS)
+        await until(lambda: any(shape.get("LastFiles") for shape in node.kv.schedules.shapes()))
+        [file] = map(Path, node.kv.schedules.shapes()[0]["LastFiles"])
+        assert file.parent == tmp_path / "backups" / "@key-value" and file.stat().st_size
+        await node.ask("PUT", "/admin/configuration/server-wide/backup", task | {"ExcludedDatabases": ["@key-value"]})
+        assert node.kv.schedules.shapes() == []
+
+    run(tmp_path, steps)
+
+
 def test_a_schedule_moves_on_when_its_node_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a failed run, and when the node is down. Retention leaves other files alone."""
     monkeypatch.setattr(limits, "SHARD_SNAPSHOT_RETRY_MS", 100)

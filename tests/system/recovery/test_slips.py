@@ -181,9 +181,9 @@ def test_a_node_leaves_neither_with_a_database_nor_with_the_majority(tmp_path, m
         for module in (cluster_commands, database_commands):
             monkeypatch.setattr(module, "is_at_terminal", lambda: True)
         assert "gives up the only complete copy of Crm" in await command(a, "cluster", "remove", "B", "--force", code=1)
-        assert "this deletes the database" in await command(a, "database", "remove-node", "Crm", "B", code=1)
+        assert "has the only copy of Crm" in await command(a, "database", "remove-node", "Crm", "B", code=1)
         assert "nothing was changed" in await command(a, "database", "delete", "Crm", code=1)
-        assert "the database is gone" in await command(a, "database", "remove-node", "Crm", "B", "--yes")
+        assert "was deleted" in await command(a, "database", "delete", "Crm", "--yes")
 
         await cluster.stop(c)
         for words in (("remove", "B"), ("remove", "B", "--force"), ("demote", "B"), ("demote", "B", "--dry-run")):

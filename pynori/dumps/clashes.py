@@ -1,0 +1,297 @@
+"""Finds what the import of a dump would replace, before anything is written.
+
+A *clash* is an element of the dump for which the database has something else: another document under the same id,
+another value of a counter, another definition of an index, and so on. What is equal is no clash, so an interrupted
+import can be repeated. An element that cannot be read is none either, since the import leaves it out.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter as Tally
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori import limits
+from pynori.documents.counters import Counter
+from pynori.documents.export.lookups import snapshot_with
+from pynori.documents.kinds import Kind
+from pynori.documents.names import find_named
+from pynori.documents.series.commands import bounds_of, is_incremental
+from pynori.documents.series.reads import Series
+from pynori.documents.series.times import time_of
+from pynori.dumps import legacy
+from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
+from pynori.dumps.elements import (
+    ConflictVersion,
+    CounterGroup,
+    CounterShare,
+    DeletedRange,
+    ExchangeValue,
+    Metadata,
+    SegmentHead,
+    Tombstone,
+    decoded,
+    metadata_of,
+)
+from pynori.dumps.indexes import definition_of, without_analyzers
+from pynori.dumps.reader import SECTIONS, DumpReader
+from pynori.dumps.segments import entries_of, read_segment, summed
+from pynori.dumps.selection import Selection
+from pynori.dumps.writes import Writes
+from pynori.errors import BadRequest, Conflict, InvalidArgument, with_our_errors
+from pynori.importer.contents import is_same_document
+from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
+from pynori.text.filters import lower
+
+DOCUMENTS = "documents"
+EXTENSIONS = "counters or time series"
+VALUES = "compare-exchange values"
+DEFINITIONS = "definitions"
+
+
+class ClashSearch:
+    """One pass over a dump. It reads the database of `writes`, and writes nothing."""
+
+    def __init__(self, reader: DumpReader, writes: Writes, target: CatalogTarget, has_documents: bool) -> None:
+        self._reader = reader
+        self._database = writes.database
+        self._on_loop = writes.on_loop
+        self._options = writes.options
+        self._target = target
+        self._has_documents = has_documents
+        self._selection = Selection(writes.database, writes.options, writes.result.clock)
+        self._counts = Tally[str]()
+        self._examples: dict[str, str] = {}
+        self._unseen_collections = set(writes.options.collections)
+        self._spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump is skipped
+        self._indexes: dict[str, dict[str, Any]] = {}  # by name
+
+    def run(self) -> None:
+        """Read the whole dump. Raise Conflict if it has clashes, and InvalidArgument if it lacks a named collection."""
+        checks: dict[str, Callable[[bytes], None]] = {
+            **dict.fromkeys(("Docs", "Results"), self._check_document),
+            **dict.fromkeys(("Tombstones", "DocsDeletions"), self._check_tombstone),
+            **dict.fromkeys(("CompareExchange", "CmpXchg", "CompareExchangeTombstones"), self._check_value),
+            "Conflicts": self._check_version,
+            "CounterGroups": self._check_counters,
+            "Counters": self._check_share,
+            "TimeSeries": self._check_segment,
+            "TimeSeriesDeletedRanges": self._check_deleted_range,
+            "DatabaseRecord": self._check_record,
+            "Indexes": self._note_index,
+            "Subscriptions": self._check_subscription,
+        }
+        for section in self._reader.sections():
+            is_checked = section in checks and SECTIONS[section] in self._options.types
+            check = with_our_errors(checks[section]) if is_checked else None
+            for text in self._reader.elements():
+                if self._reader.content is None:
+                    with suppress(InvalidArgument):
+                        self._note_collection(section, text)
+                        if check is not None and not self._options.replaces:
+                            check(text)
+        self._check_indexes()
+        self._refuse()
+
+    def _refuse(self) -> None:
+        if self._unseen_collections:
+            names = ", ".join(f"'{key.decode(errors='replace')}'" for key in sorted(self._unseen_collections))
+            raise InvalidArgument(f"the dump has no collection {names}, so nothing was imported")
+        if self._counts:
+            listed = "; ".join(
+                f"{kind}: {count:,}, such as {self._examples[kind]}" for kind, count in self._counts.items()
+            )
+            raise Conflict(
+                f"the dump differs from what the database has ({listed}). Nothing was stored. "
+                "Use --replace to let the dump win, or import it into a new database."
+            )
+
+    def _add(self, kind: str, example: str) -> None:
+        self._counts[kind] += 1
+        self._examples.setdefault(kind, example)
+
+    def _note_collection(self, section: str, text: bytes) -> None:
+        if not self._unseen_collections:
+            return
+        if section == "Conflicts":
+            name = decoded(text, ConflictVersion).collection or "@empty"
+        elif section in ("Docs", "Results", "RevisionDocuments") and (json := self._document_of(text)):
+            name = metadata_of(json).collection_name
+        else:
+            return
+        if self._options.has_collection(name):
+            self._unseen_collections.discard(key_of(name))
+
+    def _document_of(self, text: bytes) -> bytes | None:
+        if not self._reader.is_legacy:
+            return text
+        json, is_revision = legacy.document_of(text)
+        return None if is_revision else json
+
+    def _stored_json(self, id: str) -> bytes | None:
+        """Return the stored document, b"" if it is in conflict, or None if there is none."""
+        if not self._has_documents or not id or len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return None
+        with snapshot_with(self._database, id) as snapshot:
+            if (stored := snapshot.get(id)) is not None:
+                return stored.json
+            newest = snapshot.newest(id)
+        return None if newest is None or newest.kind == "TOMBSTONE" else b""
+
+    # ---- documents
+
+    def _check_document(self, text: bytes) -> None:
+        if not self._has_documents or (json := self._document_of(text)) is None:
+            return
+        metadata = metadata_of(json)
+        if metadata.collection == "@hilo" or (stored := self._stored_json(metadata.id)) is None:
+            return
+        if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
+            return
+        imported = None
+        if self._options.has_collection(metadata.collection_name) and self._selection.takes(metadata):
+            [(_, imported)] = self._selection.transformed([(metadata, json)])
+        if imported is None:
+            self._spared.add(lower(metadata.id))
+        elif (
+            not stored or not is_same_document(stored, imported) or self._differs_beside(metadata_of(stored), metadata)
+        ):
+            self._add(DOCUMENTS, f"'{metadata.id}'")
+
+    def _differs_beside(self, stored: Metadata, imported: Metadata) -> bool:
+        """Return whether the id has another spelling, or an attachment of the same name another content."""
+        hashes = {lower(attachment.name): attachment.hash for attachment in stored.attachments or ()}
+        attachments = imported.attachments if "Attachments" in self._options.types else None
+        return stored.id != imported.id or any(
+            hashes.get(lower(attachment.name), attachment.hash) != attachment.hash for attachment in attachments or ()
+        )
+
+    def _check_version(self, text: bytes) -> None:
+        """A version in conflict would put a stored document in conflict, or replace it."""
+        version = decoded(text, ConflictVersion)
+        if not self._options.has_collection(version.collection or "@empty"):
+            return
+        stored = self._stored_json(version.id)
+        if stored and metadata_of(stored).change_vector != version.change_vector:
+            self._add(DOCUMENTS, f"'{version.id}'")
+
+    def _check_tombstone(self, text: bytes) -> None:
+        tombstone = decoded(text, Tombstone)
+        id = tombstone.key.partition("\x1e")[0]
+        if tombstone.type != "Revision" and self._owner_of(id) is not None:
+            self._add(DOCUMENTS, f"'{id}'")
+
+    # ---- counters and time series
+
+    def _owner_of(self, id: str) -> Metadata | None:
+        """Return the metadata of the stored document to which the import would write extensions."""
+        if lower(id) in self._spared or not (stored := self._stored_json(id)):
+            return None
+        metadata = metadata_of(stored)
+        return metadata if self._options.has_collection(metadata.collection_name) else None
+
+    def _check_counters(self, text: bytes) -> None:
+        group = decoded(text, CounterGroup)
+        values = group.values.values.items()
+        self._compare_counters(
+            group.doc_id, ((name, None if isinstance(shares, str) else sum(shares[::2])) for name, shares in values)
+        )
+
+    def _check_share(self, text: bytes) -> None:
+        """A share is only a part of its counter, so it counts as equal only if it is all of the stored value."""
+        share = decoded(text, CounterShare)
+        self._compare_counters(share.doc_id, [(share.name, share.value)])
+
+    def _compare_counters(self, id: str, values: Iterable[tuple[str, int | None]]) -> None:
+        if self._owner_of(id) is None:
+            return
+        with snapshot_with(self._database, id) as snapshot:
+            for name, value in values:
+                row = find_named(snapshot, Kind.COUNTER, id, name)
+                if row is not None and Counter.of(row).value != value:
+                    self._add(EXTENSIONS, f"'{name}' of '{id}'")
+
+    def _check_segment(self, text: bytes) -> None:
+        place = decoded(text, SegmentHead).place
+        if not self._has_documents:
+            return
+        _, packed, deleted = read_segment(b"".join(self._reader.raw), time_of(place.baseline))
+        entries = summed(entries_of(packed)) if is_incremental(place.name) else entries_of(packed)
+        wanted: dict[Any, tuple[Any, ...]] = dict.fromkeys(deleted, ()) | {
+            entry.time: entry.values for entry in entries
+        }
+        if wanted:
+            self._compare_series(place.doc_id, place.name, min(wanted), max(wanted), wanted.get)
+
+    def _check_deleted_range(self, text: bytes) -> None:
+        deleted = decoded(text, DeletedRange)
+        self._compare_series(deleted.doc_id, deleted.name, *bounds_of(deleted.low, deleted.high), lambda time: ())
+
+    def _compare_series(
+        self, id: str, name: str, low: int, high: int, values_at: Callable[[int], tuple[Any, ...] | None]
+    ) -> None:
+        """Compare the stored entries of a range. `values_at` returns () for a deletion, and None for no change."""
+        if (owner := self._owner_of(id)) is None or not owner.has_flag("HasTimeSeries"):
+            return
+        with snapshot_with(self._database, id) as snapshot:
+            # The entries on another shard cannot be read from here, so they count as different.
+            if not isinstance(snapshot, DocumentSnapshot) or any(
+                (values := values_at(time)) is not None and _numbers(values) != _numbers(stored)
+                for chunk in Series(snapshot, id, name).chunks(low, high)
+                for time, *stored in zip(chunk.times, *chunk.columns, strict=True)
+            ):
+                self._add(EXTENSIONS, f"'{name}' of '{id}'")
+
+    # ---- the catalog
+
+    def _check_value(self, text: bytes) -> None:
+        value = decoded(text, ExchangeValue)
+        stored = self._on_loop(partial(self._target.stored_value, value.key))
+        imported = (value.value or "null").encode()
+        if stored is not None and not is_same_document(b'{"Value":%b}' % stored, b'{"Value":%b}' % imported):
+            self._add(VALUES, f"'{value.key}'")
+
+    def _check_record(self, text: bytes) -> None:
+        for name, value in decoded(text, dict[str, Any]).items():
+            if name not in BOOKKEEPING and self._options.has_record_part(option_of(name)) and is_set(name, value):
+                with suppress(BadRequest):
+                    for rule in self._on_loop(partial(self._target.replaced_rules, name, value)):
+                        self._add(DEFINITIONS, rule)
+
+    def _check_subscription(self, text: bytes) -> None:
+        state = decoded(text, dict[str, Any])
+        name = str(state.get("SubscriptionName"))
+        if self._on_loop(partial(self._target.subscription_query, name)) not in (None, state.get("Query")):
+            self._add(DEFINITIONS, f"the subscription '{name}'")
+
+    def _note_index(self, text: bytes) -> None:
+        is_legacy = self._reader.is_legacy and b'"IndexDefinition"' not in text
+        definition = legacy.index_of(text) if is_legacy else definition_of(text)
+        if isinstance(definition, dict):
+            name = str(definition.get("Name") or "").removeprefix(REPLACEMENT_PREFIX)
+            if name not in self._indexes or name != definition.get("Name"):
+                self._indexes[name] = definition | {"Name": name}
+
+    def _check_indexes(self) -> None:
+        async def differs(json: dict[str, Any]) -> bool:
+            stored = self._target.indexes.get(REPLACEMENT_PREFIX + json["Name"]) or self._target.indexes.get(
+                json["Name"]
+            )
+            if stored is None or not isinstance(stored.definition, IndexDefinition):
+                return False
+            return not stored.definition.same_content(IndexDefinition.from_json(json))
+
+        for name, json in self._indexes.items():
+            with suppress(BadRequest):
+                if self._on_loop(partial(differs, without_analyzers(json) if self._options.remove_analyzers else json)):
+                    self._add(DEFINITIONS, f"the index '{name}'")
+
+
+def _numbers(values: Iterable[float]) -> list[float]:
+    """Return the values of an entry without the NaN that fill its columns."""
+    return [value for value in values if not math.isnan(value)]
