@@ -235,6 +235,9 @@ def test_saving_a_task_does_not_enable_it_again(page, database):
     check_accessibility(page, "task-clash")
     press(page, "Merge both changes")
     press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("Choose to keep it or to start again")
+    page.get_by_label("If a task gets another script, target or source").select_option("keep")
+    press(page, "Save")
     expect_notice(page, "The task was saved")
     saved = database.stored("task", id)
     assert saved["Disabled"]
@@ -588,7 +591,7 @@ def test_a_renamed_script_warns_that_it_starts_again_and_a_test_gets_outdated(pa
     expect(main(page)).to_contain_text("what the script would send")
     expect(main(page)).not_to_contain_text("before your last change")
     fill(page, Collections="Notes, Others")
-    expect(main(page)).to_contain_text("The script continues from its position")
+    expect(main(page)).to_contain_text("To keep the position instead, choose that below")
     expect(main(page)).to_contain_text("before your last change")
     fill(page, Name_of_the_script="renamed")
     expect(main(page)).to_contain_text("starts from the beginning, and sends all documents")

@@ -23,7 +23,7 @@ interface Named {
 
 interface SourceTable extends Named {
   PrimaryKeyColumns: string[];
-  UnsupportedReason?: string;
+  UnsupportedReason?: string | null;
   Columns: { Name: string; SuggestedType: string }[];
 }
 
@@ -76,7 +76,7 @@ export function CaptureEditor(props: EditorProps) {
   const schema = useTest<{ Tables: SourceTable[]; Errors: string[] }>("List the source's tables", () =>
     ask("schema", {}),
   );
-  const check = useTest<{ Success: boolean; Error?: string; Warnings: string[] }>("Check the source", () =>
+  const check = useTest<{ Success: boolean; Error?: string | null; Warnings: string[] }>("Check the source", () =>
     ask("dry-run", { Configuration: task() }),
   );
   const test = useTest<{ Results: Json[]; Errors: string[] }>("Test the last table", () => {
