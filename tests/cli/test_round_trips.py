@@ -163,6 +163,17 @@ def test_a_query_of_an_unknown_collection_keeps_the_last_output(server: Server, 
     )
 
 
+def test_a_collection_that_has_been_emptied_is_known(server: Server, tmp_path: Path) -> None:
+    """Also in a folder that another program has open."""
+    for place in (f"{server.client.url}/{server.create({})}", tmp_path / "db"):
+        with pynori.open(place) as db:
+            jobs = db.collection("Jobs")
+            jobs.delete(jobs.put({}))
+            assert "0 results" in run("query", place, "from Jobs").output
+            run("query", place, "from Job", code=exit_codes.NOT_FOUND)
+        assert "0 results" in run("query", place, "from Jobs").output
+
+
 def test_the_outputs_of_an_encrypted_database_stay_encrypted(tmp_path: Path) -> None:
     """So do the rejected rows of such an output."""
     key = Key.generate()

@@ -194,3 +194,17 @@ def test_a_write_between_the_check_and_the_import_is_kept(
     assert [document["n"] for _, document in sorted(near_place.documents().items())] == [1, "theirs", 3]
     left = list(near_place.file.parent.glob("rows.*"))
     assert len(left) == 2 and {stat.S_IMODE(path.stat().st_mode) for path in left} == {0o600}
+
+
+def test_an_export_does_not_replace_an_attachment(near_place: Place, tmp_path: Path) -> None:
+    with pynori.open(tmp_path / "other") as db:
+        db.put("rows/1", {}, collection="Rows")
+        db.collection("Rows").attachments("rows/1").put("photo", b"theirs")
+    export = CliRunner().invoke(cli, ["export", "--folder", str(tmp_path / "other")]).stdout
+    for _ in range(2):
+        near_place.load(export)
+    with pynori.open(near_place.address) as db:
+        db.collection("Rows").attachments("rows/1").put("photo", b"ours")
+    assert "overwrite an attachment" in near_place.load(export, "refused")
+    with pynori.open(near_place.address) as db, db.collection("Rows").attachments("rows/1").open("photo") as file:
+        assert file.read() == b"ours"

@@ -119,6 +119,7 @@ def test_a_first_line_that_could_be_data_is_not_lost_as_a_header(text: str) -> N
 def test_a_row_of_totals_does_not_become_a_document() -> None:
     result = read("item,n\nTotal,1\nTea,2\nTotal:,3\n")
     assert [row["n"] for row in result.documents] == [1, 2] and "totals" in result.rejected[4]
+    assert "totals" in read("@id,n,@metadata.@collection\nrows/1,1,Rows\nTotal,1,\n").rejected[3]
     assert not read("item,n\nTea,2\nTotal Recall,3\n").rejected
 
 

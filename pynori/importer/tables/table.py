@@ -87,9 +87,13 @@ class Table:
 
     def end_survey(self) -> None:
         """Note that all records are observed."""
-        if self._last is not None and not self._is_marked and len(self._names) > 1:
-            label = next(cell for cell in self._last.cells if cell.strip())
-            self._totals_line = self._last.line if _TOTAL.fullmatch(label) else 0
+        if self._last is None or len(self._names) < 2:
+            return
+        cells = self._last.cells
+        label = next(cell for cell in cells if cell.strip())
+        if self._is_marked:  # An exported row may have any values, but has a proper id or its collection.
+            label = cells[0] if self._names[0] == "@id" and not cells[-1] else ""
+        self._totals_line = self._last.line if _TOTAL.fullmatch(label) else 0
 
     def layout(self) -> Layout:
         """The layout by the records observed. Raises: BrokenFile for numbers that can be read in two ways."""
