@@ -24,7 +24,7 @@ def command(node, *words):
 
 def test_the_commands_create_show_split_and_delete(cluster):
     node = cluster.nodes[1]
-    assert command(node, "create", "crm", "--shards", 2)[0] == 0
+    assert command(node, "create", "crm", "--shards", 2, "--replication-factor", 1)[0] == 0
     Db(node.url, "crm").store({f"things/{number}": {} for number in range(30)})
     assert "2 shards, replication factor 1" in command(node, "list")[1]
 
