@@ -195,7 +195,7 @@ class Collection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings. Without any, all documents are selected.
             parameters: The values of the `$name` parameters in those strings.
         """
-        frameworks.teach(type(everything := self._everything))
+        frameworks.refuse_to_encode(type(everything := self._everything))
         return everything.where(*conditions, **parameters)
 
     @cached_property
@@ -800,7 +800,7 @@ def collection_of(
             if (check := reading_check(made.documents, rule)) is not None:
                 database.note_check(rule, check)
     note_renames(made.documents)
-    frameworks.teach(Collection)
+    frameworks.refuse_to_encode(Collection)
     trace_if_wanted()
     return made
 

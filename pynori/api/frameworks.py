@@ -1,64 +1,38 @@
-"""Lets `json.dumps`, FastAPI, Flask and Django serialize our results and collections as JSON arrays.
+"""Tells FastAPI how to encode results, and not to encode collections and selections.
 
-`Results` cannot be a subclass of `list`, because pyarrow and Polars would then not read it as a table. But JSON
-encoders do not accept other sequences, so `teach` patches them:
-
-- FastAPI has a table of encoders by type, to which the class is added.
-- The module `json` calls `JSONEncoder.default` for an unknown type, which raises TypeError. Django's encoder ends by
-  calling that method too, and Flask has one of its own. Both methods are wrapped, in a way that affects only our
-  classes.
+`Results` cannot be a subclass of `list`, because pyarrow and Polars would then not read it as a table. FastAPI would
+call `dict` on such an object, which turns rows with two fields into wrong pairs. So Pynori's own classes get entries in
+its table of encoders by type. Nothing changes for any other class.
 """
 
 from __future__ import annotations
 
-import json
 import sys
-import threading
 from collections.abc import Callable, Iterable
-from typing import Any
-
-import msgspec
+from typing import Any, NoReturn
 
 from pynori.api.values import plain
 
-_lock = threading.RLock()  # guards the changes of the next two
-_taught: dict[type, int] = {}  # by class: how many modules were loaded when it was last taught
-_extended: set[type] = set()
+
+def encode_as_list(kind: type[Iterable[Any]]) -> None:
+    """Have FastAPI encode the objects of a class as arrays. Call it for each, as FastAPI may be imported later."""
+    _register(kind, _to_list)
 
 
-def teach(kind: type[Iterable[Any]]) -> None:
-    """Make the encoders that are loaded accept a class.
-
-    Call it whenever an object of the class is created, since a framework may have been imported meanwhile. It is fast
-    unless some module has been.
-    """
-    if _taught.get(kind) == len(sys.modules):
-        return
-    with _lock:
-        module_count = len(sys.modules)
-        _teach_encoders(kind)
-        _taught[kind] = module_count  # last, because other threads rely on the encoders as soon as they see it
+def refuse_to_encode(kind: type) -> None:
+    """As `encode_as_list`, for a class whose objects only stand for documents, and must not end up in a response."""
+    _register(kind, _refuse)
 
 
-def _teach_encoders(kind: type[Iterable[Any]]) -> None:
-    if hasattr(fastapi := sys.modules.get("fastapi.encoders"), "jsonable_encoder"):
-        encoders: Any = fastapi
-        arrays = {sys.modules["numpy"].ndarray: plain} if hasattr(sys.modules.get("numpy"), "ndarray") else {}
-        encoders.ENCODERS_BY_TYPE[kind] = lambda rows: encoders.jsonable_encoder(list(rows), custom_encoder=arrays)
-    _extend(json.JSONEncoder, lambda method: method)
-    _extend(getattr(sys.modules.get("flask.json.provider"), "DefaultJSONProvider", None), staticmethod)
+def _register(kind: type, encoder: Callable[[Any], object]) -> None:
+    if (encoders := getattr(sys.modules.get("fastapi.encoders"), "ENCODERS_BY_TYPE", None)) is not None:
+        encoders.setdefault(kind, encoder)
 
 
-def _extend(encoder: Any, bind: Callable[[Callable[..., Any]], object]) -> None:
-    """Wrap the method `default` of an encoder class, once. `bind` turns the wrapper into the right kind of method."""
-    if encoder is None or encoder in _extended:
-        return
-    _extended.add(encoder)
-    default = encoder.default
+def _to_list(rows: Iterable[Any]) -> object:
+    arrays = {sys.modules["numpy"].ndarray: plain} if hasattr(sys.modules.get("numpy"), "ndarray") else {}
+    return sys.modules["fastapi.encoders"].jsonable_encoder(list(rows), custom_encoder=arrays)
 
-    def extended(*arguments: Any, **keywords: Any) -> Any:
-        if arguments and type(arguments[-1]) in _taught:
-            return msgspec.to_builtins(list(arguments[-1]), enc_hook=plain, str_keys=True)
-        return default(*arguments, **keywords)
 
-    encoder.default = bind(extended)
+def _refuse(value: object) -> NoReturn:
+    raise TypeError(f"a {type(value).__name__} is not serialized. Pass results, such as those of `where(...).all()`.")

@@ -125,7 +125,7 @@ class Results(Generic[T]):
         """`read` builds the object of a whole document. `kind` is its class, which decides the types of a table's
         columns. `rql` is the query, if the program has written it.
         """
-        frameworks.teach(Results)
+        frameworks.encode_as_list(Results)
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind

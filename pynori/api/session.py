@@ -178,7 +178,7 @@ class Session:
         """
         from pynori.api.querying.selection import Selection
 
-        frameworks.teach(Selection)
+        frameworks.refuse_to_encode(Selection)
         return Selection(self._collection(kind), _Scope(self)).where(*conditions, **parameters)
 
     @overload

@@ -11,12 +11,12 @@ from django.conf import settings
 from django.contrib.sessions.backends.base import UpdateError
 from django.core.cache import cache
 from django.http import JsonResponse
+from fastapi.encoders import jsonable_encoder
 from fastapi.testclient import TestClient
 
 import pynori
 from pynori.api import connected
 from pynori.contrib.django import SessionStore
-from tests.api.shop import Product
 from tests.embed.compile import ROOT
 
 
@@ -55,11 +55,18 @@ def test_flask(page: dict[str, Any]) -> None:
     assert [client.get(f"/notes/{key}").json] == client.get("/notes?q=tea").json == [note]
 
 
-def test_results_in_django(page: dict[str, Any]) -> None:
+def test_no_encoder_writes_a_collection_unasked(page: dict[str, Any]) -> None:
     with pynori.open("mem://") as db:
-        db.collection(Product).put(Product("Tea", 1))
-        response = JsonResponse({"found": db.collection(Product).query()})
-    assert json.loads(response.content) == {"found": [{"name": "Tea", "price": 1, "tags": [], "added": None}]}
+        products = db.collection("Products")
+        products.put({"name": "Tea", "price": 1})
+        assert jsonable_encoder(products.query()) == [{"name": "Tea", "price": 1}]
+        assert json.loads(JsonResponse({"found": list(products.query())}).content)["found"][0]["name"] == "Tea"
+        for encode in (json.dumps, JsonResponse, jsonable_encoder, page["app"].json.dumps):
+            for value in (products, products.where()):
+                with pytest.raises(TypeError):
+                    encode({"context": value})
+    assert json.JSONEncoder.default.__module__ == "json.encoder"
+    assert page["app"].json.default.__module__ == "flask.json.provider"
 
 
 def test_the_cache_of_django(page: dict[str, Any]) -> None:

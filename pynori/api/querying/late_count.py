@@ -7,7 +7,7 @@ so for a kind of query whose total has never been read. If that guess turns out 
 and later queries are counted ahead again.
 
 When a database is closed, it first *settles* the counts of the results that the program still holds, within a budget. A
-total that is not settled is reported as the number of candidates, with a warning.
+total that is not settled raises an error.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.matching import Matching
-from pynori.errors import PynoriError
+from pynori.errors import DatabaseClosed, PynoriError
 from pynori.runtime.system.imports import loaded
 from pynori.runtime.threadsafe.cache import LruCache
 
@@ -64,9 +64,9 @@ class LateCount:
         if self._total is not None:
             return self._total
         if self._is_given_up:
-            message = "`total` is only an upper bound, because the database was closed before the matches were counted."
-            warnings.warn(message, RuntimeWarning, stacklevel=4)
-            return self._candidates
+            raise DatabaseClosed(
+                "the database was closed before `total` was counted. Read it while the database is open."
+            )
         running_loop = loaded("asyncio", "_get_running_loop")
         if running_loop is not None and running_loop() is not None:
             message = "`total` has to read every match, which blocks the event loop. Use `await selection.count()`."

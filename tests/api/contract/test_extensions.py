@@ -88,7 +88,8 @@ def test_the_state_of_an_index(db: pynori.Database) -> None:
     db.collection("Rows").put_many({"n": number} for number in range(20))
     db.put_index("Inverse", "from r in docs.Rows select new { v = 10 / (int)r.n }")
     for _ in range(2):
-        db.query("from index Inverse")
+        with pytest.raises(errors.IncompleteResult, match="rows/1-"):
+            db.query("from index Inverse")
         state = db.index_state("Inverse")
         assert (state.state, state.entries, [id[:7] for id, _ in state.errors]) == ("Normal", 19, ["rows/1-"])
         db.reset_index("Inverse")
