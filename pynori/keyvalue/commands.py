@@ -27,9 +27,14 @@ FORGET = b"\1"  # after the head of a restore's last entry: drop the idempotency
 # The first byte of an outcome.
 FOUND, MISSING, MISMATCH, NO_VERSION = 0, 1, 2, 3
 LOCK_LOST, LEASE_LOST, TOO_MANY, QUEUED = 4, 5, 6, 7
+REUSED = 8  # The idempotency key was used for other values.
 OUTCOME = struct.Struct("<BQQ")  # status, term, index
 _NUMBERED_OUTCOME = struct.Struct("<BQQQ")
 RECORD = struct.Struct("<QQQ")  # what is stored before a value: term, index, and when it expires
+# What is stored for an idempotency key before the outcome: DIGEST_MARK, which no status has, and the values' digest.
+DIGEST_HEAD = struct.Struct("<BQ")
+DIGEST_MARK = 0xFF
+KEY_REUSED = "the idempotency key was used for a write of other values, and this one was not applied. Use a new key."
 
 GET = ord("g")  # the first byte of a query for the key that follows; all other queries are MessagePack arrays
 ALL_NAMESPACES = b"\0"  # as the namespace of a scan: list the namespaces instead of keys

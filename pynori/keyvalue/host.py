@@ -148,10 +148,6 @@ class Host:
         """Return the shards that have a replica here, while most of their replicas have lost their files."""
         return self._control.recovery.last_replicas()
 
-    def upgrade_format(self) -> None:
-        """Mark the files as being of the latest format. The cluster has decided to use it."""
-        self._control.replicas.upgrade()
-
     def name_nodes(self, name_of: Callable[[int], str]) -> None:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of

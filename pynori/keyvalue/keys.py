@@ -16,10 +16,10 @@ from functools import partial
 from pynori_core.keyvalue import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
 
 from pynori import limits
-from pynori.errors import KeyMissing, PynoriError, VersionMismatch
+from pynori.errors import InvalidArgument, KeyMissing, PynoriError, VersionMismatch
 from pynori.keyvalue import commands
 from pynori.keyvalue.arguments import bad_key, refusal_of, seconds_of, shard_range
-from pynori.keyvalue.commands import CHANGE_HEAD, CONDITION, DELETE, MISMATCH, NO_VERSION, PUT
+from pynori.keyvalue.commands import CHANGE_HEAD, CONDITION, DELETE, KEY_REUSED, MISMATCH, NO_VERSION, PUT, REUSED
 from pynori.keyvalue.exports import Export, Restore
 from pynori.keyvalue.node import Node
 from pynori.keyvalue.queries import NO_RESULT
@@ -193,6 +193,8 @@ class Keys:
 
 def _changed(outcome: bytes) -> Result | PynoriError:
     """Decode the outcome of a put or a delete. A failed condition is returned as an error."""
+    if outcome[0] == REUSED:
+        return InvalidArgument(KEY_REUSED)
     if outcome[0] == NO_VERSION:
         return KeyMissing("the condition names a version, but the key does not exist")
     result = result_of(outcome)

@@ -7,8 +7,9 @@ or jump makes a key expire early.
 Puts and deletes of hashed keys are applied here. Other commands go to `transactions.py`, `leases.py` and `locks.py`,
 which collect their changes in a `Draft`.
 
-The outcome of a write with an idempotency key is stored, so that a repetition gets the same outcome. These records are
-grouped into *generations*. The current and the previous generation are searched, and older ones are deleted as a range.
+The outcome of a write with an idempotency key is stored, so that a repetition gets the same outcome. A digest beside it
+shows whether the key is reused for other values. These records are grouped into *generations*. The current and the
+previous generation are searched, and older ones are deleted as a range.
 
 A store has two *sides*, which are two sets of prefixes. A restore fills the spare side, and then switches to it.
 """
@@ -20,6 +21,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pynori_core.base import xxh3_64_of
 from pynori_core.keyvalue import EMPTY, Engine, Group
 
 from pynori import limits
@@ -29,12 +31,15 @@ from pynori.keyvalue.commands import (
     CHANGE_HEAD,
     CONDITION,
     DELETE,
+    DIGEST_HEAD,
+    DIGEST_MARK,
     FOUND,
     MISMATCH,
     MISSING,
     NO_VERSION,
     OUTCOME,
     RECORD,
+    REUSED,
     ChangesQuery,
     ExportQuery,
     ListQuery,
@@ -140,12 +145,14 @@ class KeyMachine:
         """Apply a command of a transaction, a lease or a lock, unless its idempotency key has an outcome already."""
         command = commands.decode_command(entry[ENTRY.size + 1 :])
         name = command.idempotency_key and bytes([commands.EXTENDED]) + command.idempotency_key
-        if name and (first := self._remembered(group, state, name)) is not None:
+        digest = _digest_of(command) if name else 0
+        if name and (first := self._remembered(group, state, name, digest)) is not None:
             return first
         draft = self._draft(group, index, entry)
         outcome = _COMMANDS[type(command)](draft, command)
         if name:
-            self._remember(group, state, name, outcome or OUTCOME.pack(FOUND, draft.term, index), draft.stamp, index)
+            record = DIGEST_HEAD.pack(DIGEST_MARK, digest) + (outcome or OUTCOME.pack(FOUND, draft.term, index))
+            self._remember(group, state, name, record, draft.stamp, index)
         self._write(group, state, draft)
         return outcome
 
@@ -158,7 +165,9 @@ class KeyMachine:
         stored_expires = 0
         version = None  # of the key before this entry, if it exists and has not expired
         name = bytes([operation]) + key_size.to_bytes(2, "big") + entry[_KEY_AT:end]
-        if idempotency_size and (first := self._remembered(group, state, name)) is not None:
+        value = entry[end + CONDITION.size * has_condition :]
+        digest = xxh3_64_of(value, ttl_ms) if idempotency_size else 0
+        if idempotency_size and (first := self._remembered(group, state, name, digest)) is not None:
             return first
         if has_condition or ttl_ms or operation == DELETE:
             if (record := self._get(group, HASHED_KEYS[state.side] + key)) is not None:
@@ -174,7 +183,8 @@ class KeyMachine:
             deletion = self._draft(group, index, entry)
             locks.delete_key(deletion, b"", key)
         if idempotency_size:
-            self._remember(group, state, name, outcome or OUTCOME.pack(FOUND, term, index), stamp, index)
+            remembered = DIGEST_HEAD.pack(DIGEST_MARK, digest) + (outcome or OUTCOME.pack(FOUND, term, index))
+            self._remember(group, state, name, remembered, stamp, index)
         if outcome is not None:
             return outcome
         if deletion is not None:
@@ -184,7 +194,6 @@ class KeyMachine:
         if stored_expires:
             self._batch.delete(group.store, expiry_name(stored_name, stored_expires))
         expires = ttl_ms and stamp + ttl_ms
-        value = entry[end + CONDITION.size * has_condition :]
         self._put(group.store, stored_name, _pack_record(term, index, expires) + value)
         if expires:
             self._put(group.store, expiry_name(stored_name, expires), b"")
@@ -193,17 +202,20 @@ class KeyMachine:
             self._save(group, state)
         return None
 
-    def _remembered(self, group: Group, state: ShardState, name: bytes) -> bytes | None:
-        """Return the outcome that is stored for an idempotency key, or None if the key is new."""
+    def _remembered(self, group: Group, state: ShardState, name: bytes, digest: int) -> bytes | None:
+        """Return the outcome of a write whose idempotency key is known, or None if the key is new."""
         if not state.generation:
             return None
-        outcome = self._get(group, _generation_key(state.generation) + name)
-        if outcome is None and state.generation > 1:
-            return self._disk.get(group.store, _generation_key(state.generation - 1) + name)
-        return outcome
+        record = self._get(group, _generation_key(state.generation) + name)
+        if record is None and state.generation > 1:
+            record = self._disk.get(group.store, _generation_key(state.generation - 1) + name)
+        if record is None or record[0] != DIGEST_MARK:  # Formats 1 and 2 have only the outcome.
+            return record
+        is_same = DIGEST_HEAD.unpack_from(record)[1] == digest
+        return record[DIGEST_HEAD.size :] if is_same else OUTCOME.pack(REUSED, 0, 0)
 
-    def _remember(self, group: Group, state: ShardState, name: bytes, outcome: bytes, stamp: int, index: int) -> None:
-        """Store the outcome for an idempotency key. Begin a new generation first if the current one is old or full."""
+    def _remember(self, group: Group, state: ShardState, name: bytes, record: bytes, stamp: int, index: int) -> None:
+        """Store the record of an idempotency key. Begin a new generation first if the current one is old or full."""
         if stamp > state.generation_stamp_max or index > state.generation_index_max:
             if state.generation > 1:
                 self._batch.delete_range(group.store, _IDEMPOTENCY, _generation_key(state.generation))
@@ -211,7 +223,7 @@ class KeyMachine:
             state.generation_stamp_max = stamp + limits.KV_IDEMPOTENCY_MS
             state.generation_index_max = index + limits.KV_IDEMPOTENCY_WRITES
             self._save(group, state)
-        self._put(group.store, _generation_key(state.generation) + name, outcome)
+        self._put(group.store, _generation_key(state.generation) + name, record)
 
     def _expire(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
         """Delete what has expired, and return the hashed keys among it, for watches."""
@@ -309,6 +321,15 @@ class KeyMachine:
         for number, export in list(self._exports.items()):
             if is_closing or self._loop.time() - export.used_at > limits.KV_EXPORT_IDLE_MS / 1_000:
                 self._exports.pop(number).cutter.close()
+
+
+def _digest_of(command: commands.Command) -> int:
+    """Return the digest of the values that a command stores. The name of its idempotency key covers their keys."""
+    if isinstance(command, commands.Transaction):
+        return xxh3_64_of(commands.encode(sorted(command.puts)))
+    if isinstance(command, commands.AcquireLock):
+        return xxh3_64_of(command.value, command.ttl_ms)
+    return command.ttl_ms if isinstance(command, commands.GrantLease) else 0
 
 
 def _generation_key(generation: int) -> bytes:

@@ -271,6 +271,8 @@ def _check(command: AnyCommand) -> object:
 def _outcome(data: bytes) -> Outcome | PynoriError:
     """Decode the outcome of a command of a lease or a lock."""
     outcome = unpack_outcome(data)
+    if outcome.status == commands.REUSED:
+        return InvalidArgument(commands.KEY_REUSED)
     if outcome.status == commands.LEASE_LOST:
         return LeaseLost("the lease has expired, was revoked, or is not one of this namespace")
     if outcome.status == commands.LOCK_LOST:
@@ -283,6 +285,8 @@ def _transaction_outcome(transaction: Transaction, data: bytes) -> Outcome | Pyn
     outcome = unpack_outcome(data)
     if outcome.status == FOUND:
         return outcome
+    if outcome.status == commands.REUSED:
+        return InvalidArgument(commands.KEY_REUSED)
     if outcome.status == commands.LEASE_LOST:
         return LeaseLost(f"the lease {outcome.number} has expired, was revoked, or is not one of this namespace")
     if outcome.status == commands.TOO_MANY:

@@ -24,7 +24,7 @@ from pynori.errors import CannotStart
 from pynori.keyvalue.messages import Position
 from pynori.keyvalue.node import ENTRY, Node, log_key
 
-FORMAT = 2  # the latest. Files keep format 1, which older versions can open, until `upgrade`
+FORMAT = 3  # Files of an earlier format are marked with this one when they are opened.
 NODE_STORE = 0
 _IDENTITY_KEY = b"identity"
 RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
@@ -79,22 +79,18 @@ class Replicas:
     def _check_identity(self) -> None:
         """Mark new files as this node's. Raise CannotStart for those of another node, format or shard count."""
         stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
-        if stored is None:
-            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(1)))
-            self._disk.write()
-        elif (identity := msgspec.msgpack.decode(stored)) not in [self._identity(1), self._identity(FORMAT)]:
+        identity = self._identity(1) if stored is None else msgspec.msgpack.decode(stored)
+        if identity not in map(self._identity, range(1, FORMAT + 1)):
             raise CannotStart(
                 f"the key-value files must have the format, node id and shard count {self._identity(FORMAT)}, got"
                 f" {identity}. They belong to another node or a newer version; move them away to start without them."
             )
+        if identity != self._identity(FORMAT):
+            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(FORMAT)))
+            self._disk.write()
 
     def _identity(self, format: int) -> list[int]:
         return [format, self._node.id, len(self._engine.groups)]
-
-    def upgrade(self) -> None:
-        """Mark the files as being of the latest format, so that older versions refuse them."""
-        self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(FORMAT)))
-        self._engine.after_sync(lambda: None)
 
     def membership(self, shard: int) -> Membership:
         """Return the membership of a shard, whether its group is open or not."""

@@ -28,7 +28,6 @@ HERE = Path(__file__).resolve().parent / "shards"
 async def fill(folder: Path, crashed: Path) -> dict:
     async with Alone(folder, options=HostOptions(log_size_bytes=2_000, log_entries_min=4)) as node:
         keys = node.keys
-        node.host.upgrade_format()
         await call(keys.put_many, [Put(b"key-%d" % each, b"value %d" % each) for each in range(100)])
         part = asyncio.get_running_loop().create_future()
         export = keys.export(0, part.set_result)
@@ -85,15 +84,19 @@ def frames() -> list[list]:
     return found
 
 
+def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uname = member.gname = ""
+    member.mtime = 0
+    return member
+
+
 def main() -> None:
     target = HERE / str(FORMAT)
     target.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as folder:
         facts = asyncio.run(fill(Path(folder) / "running", Path(folder) / "kv"))
         with tarfile.open(target / "files.tar.xz", "w:xz") as archive:
-            archive.add(
-                Path(folder) / "kv", "kv", filter=lambda info: info.replace(uname="", gname="", mtime=0, deep=False)
-            )
+            archive.add(Path(folder) / "kv", "kv", filter=anonymous)
     (target / "facts.json").write_text(json.dumps({**facts, "frames": frames()}) + "\n")
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pynori.errors import InvalidArgument
 from pynori.keyvalue.commands import Condition, Transaction, Write
 from pynori.keyvalue.exports import items_of
 from pynori.keyvalue.parts import namespace_items_of
@@ -31,7 +32,10 @@ def test_files(form: int, tmp_path: Path) -> None:
             values = {key.decode(): [each.value.decode(), each.term, each.index] for key, each in page.items}
             assert values.pop("last") and values == facts["values"]
             assert 0 < dict(page.items)[b"expires"].ttl_ms <= 10**12
-            assert (await call(node.keys.put, b"once", b"second", idempotency_key=b"name")).index == facts["once"]
+            assert (await call(node.keys.put, b"once", b"first", idempotency_key=b"name")).index == facts["once"]
+            if form >= 3:
+                reused = await call(node.keys.put, b"once", b"second", idempotency_key=b"name")
+                assert isinstance(reused, InvalidArgument)
             deliveries = asyncio.Queue()
             node.keys.watch(b"", deliveries.put_nowait, is_prefix=True, resume=bytes.fromhex(facts["token"]))
             assert await deliveries.get() == [] and [each.key for each in await deliveries.get()] == [b"last"]

@@ -52,6 +52,39 @@ class Counting:
         return self.respond()
 
 
+@pytest.mark.parametrize("kind", ["bulk insert", "import"])
+def test_a_key_that_is_reused_for_another_streamed_body_is_refused(kind, run) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            method, target, body = WRITES[kind]
+            assert (await api.call(method, target, body, pynori_idempotency_key="one")).status < 300
+            refusal = await api.json(method, target, body * 2, 400, pynori_idempotency_key="one")
+            assert "another body" in refusal["Message"]
+
+    run(main())
+
+
+def test_a_raft_request_id_counts_only_for_its_database_and_its_change(run) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            await api.json("PUT", "/admin/databases?name=other", {"DatabaseName": "other"}, 201)
+            for name, id, n in (("db", "a", 1), ("db", "b", 1), ("other", "a", 1), ("db", "c", 2), ("db", "a", 1)):
+                put = await api.json(
+                    "PUT", f"/databases/{name}/cmpxchg?key={id}&index=0&raft-request-id=7", {"Object": n}
+                )
+                assert put["Successful"]
+                (stored,) = (await api.json("GET", f"/databases/{name}/cmpxchg?key={id}"))["Results"]
+                assert (stored["Value"]["Object"], stored["Index"]) == (n, put["Index"])
+                batch = {
+                    "Commands": [{"Type": "PUT", "Id": id, "Document": {"n": n}}],
+                    "TransactionMode": "ClusterWide",
+                }
+                await api.json("POST", f"/databases/{name}/bulk_docs?raft-request-id=8", batch, 201)
+                assert (await api.json("GET", f"/databases/{name}/docs?id={id}"))["Results"][0]["n"] == n
+
+    run(main())
+
+
 @pytest.mark.parametrize("kind", WRITES)
 def test_a_repeated_write_changes_nothing(kind, run) -> None:
     async def main() -> None:

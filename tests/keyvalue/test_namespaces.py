@@ -77,7 +77,9 @@ def test_an_idempotency_key_counts_for_the_same_keys_only(space: Space) -> None:
 
 def test_a_repetition_may_list_its_keys_in_another_order(space: Space) -> None:
     first = space.transact((b"m", b"1"), (b"n", b"1"), once=b"payout", deletes=[b"x", b"y"], prefixes=[b"p", b"q"])
-    again = space.transact((b"n", b"2"), (b"m", b"2"), once=b"payout", deletes=[b"y", b"x"], prefixes=[b"q", b"p"])
+    again = space.transact((b"n", b"1"), (b"m", b"1"), once=b"payout", deletes=[b"y", b"x"], prefixes=[b"q", b"p"])
+    with pytest.raises(InvalidArgument, match="other values"):
+        space.transact((b"n", b"2"), (b"m", b"1"), once=b"payout", deletes=[b"y", b"x"], prefixes=[b"q", b"p"])
     assert again == first and space.contents() == {b"m": b"1", b"n": b"1"}
     assert space.transact(once=b"payout", deletes=[b"m", b"n", b"x", b"y"], prefixes=[b"p", b"q"]).number == 2
     swapped = space.transact((b"x", b""), (b"y", b""), once=b"payout", deletes=[b"m", b"n"], prefixes=[b"p", b"q"])

@@ -12,13 +12,14 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, OK, load16, load64, min64, store32_be, store64
+from pynori_core.base cimport E_NOT_FOUND, OK, hash64, load16, load64, min64, store32_be, store64
 
 cdef enum:
     PUT_HEAD_SIZE = 14              # operation, whether there is a condition, sizes of both keys, time to live
     VALUE_HEAD_SIZE = 24            # term, index, when it expires
     NAME_SIZE_MAX = 1536            # a key and an idempotency key
     REMEMBERED_HEAD_SIZE = 8        # prefix, generation, operation, size of the key
+    DIGEST_MARK = 0xFF              # before the digest of the value, which precedes the remembered outcome
 
 
 @cython.auto_pickle(False)
@@ -37,6 +38,7 @@ cdef int key_put(Files files, Group group, uint64_t index, bytes entry) except -
     cdef const uint8_t* command = head + ENTRY_HEAD_SIZE
     cdef uint8_t name[REMEMBERED_HEAD_SIZE + NAME_SIZE_MAX]
     cdef uint8_t record[1 + VALUE_HEAD_SIZE]
+    cdef uint8_t digest[9]
     cdef size_t size = len(entry) - ENTRY_HEAD_SIZE, key_size, name_size
     if not isinstance(group.state, KeyState) or head[24] != COMMAND_ENTRY or size < PUT_HEAD_SIZE:
         return False
@@ -60,7 +62,9 @@ cdef int key_put(Files files, Group group, uint64_t index, bytes entry) except -
         store32_be(name + 1, state.generation)
         if files.find(group, name, REMEMBERED_HEAD_SIZE + name_size) != E_NOT_FOUND:
             return False
-        files.put(group.store, name, REMEMBERED_HEAD_SIZE + name_size, record, 17, record, 0)
+        digest[0] = DIGEST_MARK
+        store64(digest + 1, hash64(command + PUT_HEAD_SIZE + name_size, size - PUT_HEAD_SIZE - name_size, 0))
+        files.put(group.store, name, REMEMBERED_HEAD_SIZE + name_size, digest, sizeof(digest), record, 17)
     name[REMEMBERED_HEAD_SIZE - 1] = c'k' + state.side
     files.put(
         group.store, name + REMEMBERED_HEAD_SIZE - 1, 1 + key_size, record + 1, VALUE_HEAD_SIZE,

@@ -11,6 +11,7 @@ socket until the handler has caught up.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -168,7 +169,7 @@ class BufferedBody:
 class BodyStream:
     """A body that is read while it arrives."""
 
-    __slots__ = ("_chunks", "_decoder", "_ended", "_failure", "_on_read", "_steps", "_waiter", "buffered")
+    __slots__ = ("_chunks", "_decoder", "_ended", "_failure", "_on_read", "_steps", "_waiter", "buffered", "digest")
 
     def __init__(self, gzip: bool, on_read: Callable[[], None], zstd: bool = False) -> None:
         self._chunks: deque[bytes] = deque()
@@ -179,6 +180,7 @@ class BodyStream:
         self._waiter: asyncio.Future[None] | None = None
         self._on_read = on_read
         self.buffered = 0  # bytes that wait to be read
+        self.digest: hashlib._Hash | None = None  # If it is set before the first read, it takes in what is read.
 
     # ---- the connection's side
 
@@ -236,6 +238,8 @@ class BodyStream:
             self._waiter = asyncio.get_running_loop().create_future()
             await self._waiter
         data = self._chunks.popleft()
+        if self.digest is not None:
+            self.digest.update(data)
         was_full = self.full
         self.buffered -= len(data)
         if was_full and not self.full:

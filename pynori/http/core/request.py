@@ -37,10 +37,12 @@ from unicodedata import normalize
 from urllib.parse import quote, unquote_to_bytes
 
 import msgspec
-from pynori_core.base import let_go
+from pynori_core.base import let_go, xxh3_64_of
 from pynori_core.encoding import strict_json
 from pynori_core.http import RequestBase
 
+from pynori.cluster.commands.requests import check_id
+from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.cluster.model.strong import is_strong
 from pynori.cluster.model.topology_etags import DIGITS_WITH_MODE, parse_strong
@@ -98,6 +100,8 @@ Handler = Callable[["Request"], Reply]
 StrongRule = Callable[["Request", StrongInstance, Handler], Reply]
 
 REQUEST_ID = "raft-request-id"  # the query key with the client's id for a change, by which a retry is recognized
+# The query keys that say what such a change is. The others, such as timeouts, may differ in a repetition.
+_KEYS_OF_CHANGES = ("key", "index", "name", "value", "force")
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
 TOPOLOGY_ETAG = b"topology-etag"
 CLUSTER = CLUSTER_FIELD.lower().encode()
@@ -491,18 +495,33 @@ class Request(RequestBase):
         """Return the character that, like a slash, asks for a number at the end of an id in this request."""
         return "/" if self.fields.get(LITERAL_IDS) == b"true" else database.id_separator
 
+    def client_request_id(self) -> str:
+        """Return the `raft-request-id`, or "" if the client sent none. That of an authenticated caller is hashed with
+        the caller and the database, so that it cannot collide with anybody else's.
+        """
+        client_id = check_id(self.text(REQUEST_ID))
+        if not client_id or not self.caller.id:
+            return client_id
+        scoped_id = f"{self.caller.id}/{to_lower(plain_name(self.database_name))}/{client_id}"
+        return sha256(scoped_id.encode()).hexdigest()[:32]
+
     def raft_request_id(self) -> str:
         """Return the id by which the cluster recognizes a repetition of this change, or "" if the client sent none.
 
-        The cluster has one table of such ids. The id of an authenticated caller is therefore hashed together with the
-        caller and the database, so that it cannot collide with anybody else's.
+        The cluster has one table of such ids. So this one also covers the database and what the request asks for, and
+        a request that only reuses the client's id is not taken for a repetition.
         """
-        client_id = self.text(REQUEST_ID)
-        if not client_id or not self.caller.id:
-            return client_id
-        return sha256(f"{self.caller.id}/{to_lower(plain_name(self.database_name))}/{client_id}".encode()).hexdigest()[
-            :32
-        ]
+        if not (client_id := self.client_request_id()):
+            return ""
+        state = self.server.state
+        if (shard_map := state.sharded.get(self.database_name)) is not None:
+            database_id = shard_map.id
+        else:
+            record = state.records.get(self.database_name)
+            database_id = "" if record is None else values_id(record)
+        arguments = [self.text(key) for key in _KEYS_OF_CHANGES]
+        parts = (client_id, database_id, self.method, self.route.path, arguments, xxh3_64_of(self.body))
+        return sha256(msgspec.json.encode(parts)).hexdigest()[:32]
 
     def begin_audit(self) -> AuditLine | None:
         """Give the request a line, if the server keeps an audit log."""

@@ -269,7 +269,7 @@ def _loaded_version(command: Put | Delete) -> str | None:
 
 def _receipt_name(request: Request) -> bytes:
     """Return the name of a batch's receipt. A `raft-request-id` does not say how old it is."""
-    return receipts.CLUSTER_WIDE + sha256(request.raft_request_id().encode()).digest()[:15]
+    return receipts.CLUSTER_WIDE + sha256(request.client_request_id().encode()).digest()[:15]
 
 
 def _find_receipt(request: Request) -> bytes | None:

@@ -35,7 +35,7 @@ from pynori.server.keyvalue.files import folder_of, open_disk
 from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess, settle_revived_shards
 from pynori.server.keyvalue.reports import Reports
 from pynori.server.keyvalue.table import ShardTable
-from pynori.server.keyvalue.upgrade import all_know_histories, is_upgraded
+from pynori.server.keyvalue.upgrade import all_know_histories
 from pynori.server.keyvalue.views import Views
 
 # How many gossip probes to wait for the clocks to be compared. The probes carry the nodes' times.
@@ -110,7 +110,6 @@ class Hosting:
         self.links.attach(self.host)
         self.reports = Reports(self.host, state, around.table, around.views, settings)
         self.recovery = ShardRecovery(self.host, folder, state, around.clock)
-        self._is_upgraded = False
         self._tasks = Tasks()
         self.host.catch_up_with(lambda then: self._tasks.start("a read of unused shards", self._catch_up(then)))
 
@@ -224,9 +223,6 @@ class Hosting:
             if is_alive != self._alive.get(id, True):
                 self.host.set_alive(id, is_alive)
             self._alive[id] = is_alive
-        if not self._is_upgraded and is_upgraded(state):
-            self._is_upgraded = True
-            self.host.upgrade_format()
         if not self.is_outdated:  # otherwise its positions are of an earlier history
             self._identify()
         drained = topology.drained(state.topology)
