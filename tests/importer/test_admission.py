@@ -177,6 +177,27 @@ def test_a_version_in_conflict_does_not_replace_a_stored_document(place: Place) 
     assert place.documents() == {"rows/1": {"n": 0}}
 
 
+def test_a_document_in_conflict_is_only_replaced_on_request(place: Place) -> None:
+    if place.way != "folder":
+        with HttpClient(place.url) as client:
+            client.call("POST", f"/admin/replication/conflicts/solver?name={place.name}", {"ResolveToLatest": False})
+    lines = []
+    for node in "BC":
+        fields = {
+            "Id": "rows/2",
+            "Collection": "Rows",
+            "ChangeVector": f"{node}:1-{node * 21}A",
+            "IsRival": node == "C",
+        }
+        document = {"n": node, "@metadata": {"@collection": "Rows"}}
+        lines.append({"@extension": "Conflict", **fields, "LastModified": "2020-01-01T00:00:00Z", "Document": document})
+    place.load("\n".join(map(json.dumps, lines)))
+    for choice in ({}, {"merge": ""}):
+        assert "cannot be merged, such as 'rows/2'" in place.by_id("id,n\n1,1\n2,2\n3,3\n", "refused", **choice)
+    place.by_id("id,n\n1,1\n2,2\n3,3\n", replace="")
+    assert place.documents()["rows/2"] == {"id": 2, "n": 2}
+
+
 @pytest.mark.parametrize("choice", [{}, {"replace": ""}, {"merge": ""}])
 def test_a_write_between_the_check_and_the_import_is_kept(
     near_place: Place, choice: dict[str, str], monkeypatch: pytest.MonkeyPatch
