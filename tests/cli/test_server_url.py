@@ -41,5 +41,5 @@ def test_the_root_and_its_studio_name_the_server(url: str, path: str) -> None:
 
 
 def test_the_url_of_a_database_keeps_its_path(url: str, tmp_path) -> None:
-    assert run("query", f"{url}/Shop", "from Orders").exit_code == 0
+    assert run("query", f"{url}/Shop", "from @all_docs").exit_code == 0
     assert run("backup", f"{url}/databases/Shop", str(tmp_path)).exit_code == 0
