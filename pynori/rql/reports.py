@@ -41,7 +41,7 @@ def is_report(query: Query) -> bool:
     roots = [*keys, *selected, *clauses, *(order.expression for order in query.order_by)]
     calls = [call for root in roots for call in _calls_in(root)]
     summed = [argument for call in calls if call.name == "sum" for argument in call.arguments]
-    return any(map(_is_extension, calls)) or _tests_documents(query, summed)
+    return any(map(_is_extension, calls)) or _tests_documents(query, summed) or _reads_loads(query, [*keys, *summed])
 
 
 def plan_argument(query: Query) -> Expression | None:
@@ -84,6 +84,19 @@ def _tests_documents(query: Query, summed: list[Expression]) -> bool:
     if any(isinstance(node, Comparison) and isinstance(node.right, Path) for node in walk(query.where)):
         return True
     return any(path.without(alias).text not in names for path in tested_paths(query.where))
+
+
+def _reads_loads(query: Query, grouped: list[Expression]) -> bool:
+    """Return whether a key or a sum reads a loaded document. In `load c.id as c`, the name is a field's too."""
+    aliases = {
+        load.alias for load in query.loads if not (isinstance(load.path, Path) and _root_of(load.path) == load.alias)
+    }
+    paths = (node for root in grouped for node in walk(root) if isinstance(node, Path))
+    return any(_root_of(path) in aliases for path in paths)
+
+
+def _root_of(path: Path) -> str:
+    return path.parts[0].partition("[")[0]
 
 
 def tested_paths(condition: Expression) -> Iterator[Path]:

@@ -144,8 +144,7 @@ def test_a_report_finds_what_an_index_finds(desk):
         "group by a, b where k.a = 1 select key() as k",
         "group by array(a) where a = 1 filter b = 2",
         "group by a load a as c select c.name",
-        "group by A.City load C as A",
-        "group by a load a as c select sum(c.n)",
+        "as o group by o.A.City load o.C as A",
         "group by c.id load c.id as c select c.name",
         "group by a where b > 1 select { total: sum(x => x.b) }",
         "select facet(a, avg(b), sum(b))",
@@ -185,13 +184,15 @@ def test_exists_tells_whether_a_document_was_loaded(desk):
     desk(test)
 
 
-def test_the_alias_of_a_load_does_not_hide_a_field_from_a_grouping(desk):
+def test_keys_and_sums_read_the_document_that_an_alias_names(desk):
     async def test(desk: Desk) -> None:
         await store(desk, [{"A": {"City": "Ulm", "n": 1}, "C": "customers/0"}])
         await store(desk, [{"City": "Rome", "n": 7}], "Customers")
-        text = "from Orders group by {} load C as A select count(), sum(A.n) as total, key() as k"
-        assert await rows(desk, text.format("A.City, C")) == [[1, 1, {"A.City": "Ulm", "C": "customers/0"}]]
-        assert await rows(desk, text.format("coalesce(A.City, '')")) == [[1, 7, "Rome"]]
+        text = "from Orders as o group by {} load o.C as A select count(), sum({}.n) as total, key() as k"
+        assert await rows(desk, text.format("A.City", "A")) == [[1, 7, "Rome"]]
+        assert await rows(desk, text.format("A.City", "o.A")) == [[1, 1, "Rome"]]
+        assert await rows(desk, text.format("o.C", "A")) == [[1, 7, "customers/0"]]
+        assert await rows(desk, text.format("o.A.City", "o.A")) == [[1, 1, "Ulm"]]
 
     desk(test)
 
