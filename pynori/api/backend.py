@@ -568,17 +568,20 @@ class Backend(ABC):
     def collections(self) -> dict[str, int]: ...
 
     def count(self) -> int:
-        return sum(self.collections().values())
+        return sum(self.whole_counts(None).values())
 
-    def count_of(self, collection: str) -> int:
-        return sum(count for name, count in self.collections().items() if folded(name) == folded(collection))
+    def whole_counts(self, collection: str | None) -> dict[str, int]:
+        """As `collections`, for a user who counts one of them or, for None, all. A server may refuse for conflicts."""
+        return self.collections()
 
-    def require_no_conflicts(self, collection: str | None) -> None:
-        """Raise IncompleteResult if a document of a collection, or for None of any, is in conflict.
+    def require_no_conflicts(self, collection: str | None, prefix: str = "") -> None:
+        """Raise IncompleteResult if a document is in conflict that has this prefix and, unless None, this collection.
 
         No conflict can arise in a folder while it is open, so this may come before the read.
         """
         for id in self.operations.conflicted_ids(0, sys.maxsize):
+            if not folded(id).startswith(folded(prefix)):
+                continue
             for *_, name in self.operations.conflict_versions(id):
                 if collection is None or folded(name) == folded(collection):
                     raise incomplete_for_conflict(name, id)

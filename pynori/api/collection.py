@@ -144,7 +144,8 @@ class Collection(Generic[T]):
         if self._database.is_in_transaction():
             return self.count()
         self._database.guard_scan(self.name)
-        return self._database.backend.count_of(self.name)
+        counts = self._database.backend.whole_counts(self.name)
+        return sum(count for name, count in counts.items() if folded(name) == folded(self.name))
 
     def __iter__(self) -> Iterator[T]:
         return self.scan()

@@ -243,10 +243,10 @@ class Connected(Locked):
         running = self.running_transaction()
         return None if running is None else running.queries
 
-    def guard_scan(self, collection: str | None) -> None:
+    def guard_scan(self, collection: str | None, prefix: str = "") -> None:
         """Prepare for a read of a whole collection or, for None, of all. Inside a transaction's function, guard it."""
         if not self.options.allow_partial:
-            self.backend.require_no_conflicts(collection)
+            self.backend.require_no_conflicts(collection, prefix)
         if (guards := self.query_guards()) is not None:
             guards.guard_scan(collection)
 

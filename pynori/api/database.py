@@ -165,7 +165,7 @@ class Database(Closing):
     def collections(self) -> dict[str, int]:
         """Return the number of documents in each non-empty collection, by collection name."""
         self.connected.guard_scan(None)
-        return self.backend.collections()
+        return self.backend.whole_counts(None)
 
     def query(self, text: str, /, **parameters: Any) -> Results[Document]:
         """Run a full RQL query. The results reflect every write that this program made before the call.
@@ -200,7 +200,9 @@ class Database(Closing):
             limit: The maximum number of documents.
             newest_first: Return the most recently changed documents first.
         """
-        self.connected.guard_scan(collection if isinstance(collection, str) else None)
+        self.connected.guard_scan(
+            collection if isinstance(collection, str) else None, prefix if isinstance(prefix, str) else ""
+        )
         return self.backend.scan(prefix, collection, start_after, skip, limit, newest_first).keeping(self.connected)
 
     def watch(
@@ -625,7 +627,7 @@ class Database(Closing):
 
     def snapshot(self) -> Snapshot:
         """Return a consistent read-only view of the database. Close it promptly. Embedded databases only."""
-        return Snapshot(self.backend.snapshot(), self.connected)
+        return Snapshot(self.backend.snapshot(), self.connected, self.connected.options.allow_partial)
 
     @property
     def last_etag(self) -> int:

@@ -14,6 +14,7 @@ from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.iteration import incomplete_error
 from pynori.api.records import Item, Stored
+from pynori.documents.conflict_check import require_no_conflicts
 from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
 from pynori.runtime.threadsafe.cache import LruCache
 
@@ -36,6 +37,7 @@ class SnapshotSource(Protocol):
     def head(self, id: str, *, conflict_raises: bool) -> Stored | None: ...
     def counts(self) -> tuple[int, int, int]: ...
     def collections(self) -> list[tuple[str, int, int, int]]: ...
+    def conflicted_collections(self) -> dict[str, str]: ...
     def by_prefix(self, prefix: str, *, start_after: str, ends_snapshot: bool) -> ScanSource: ...
     def recent(self, *, ends_snapshot: bool) -> ScanSource: ...
     def of_collection(self, collection: str, *, descending: bool, ends_snapshot: bool) -> ScanSource: ...
@@ -178,9 +180,12 @@ class ChangeScans:
 class Snapshot(Closing):
     """A consistent read-only view, as returned by `Database.snapshot`. It is thread-safe and a context manager."""
 
-    __slots__ = ("__weakref__", "_database", "_snapshot")
+    __slots__ = ("__weakref__", "_allows_partial", "_database", "_snapshot")
 
-    def __init__(self, snapshot: SnapshotSource, database: _Database | None = None) -> None:
+    def __init__(
+        self, snapshot: SnapshotSource, database: _Database | None = None, allows_partial: bool = False
+    ) -> None:
+        self._allows_partial = allows_partial
         self._database = database  # This reference keeps the database open, even if the program drops it.
         self._snapshot = snapshot
 
@@ -209,7 +214,12 @@ class Snapshot(Closing):
 
     @with_our_errors
     def __len__(self) -> int:
+        self._require_no_conflicts(None)
         return self._snapshot.counts()[0]
+
+    def _require_no_conflicts(self, collection: str | None) -> None:
+        if not self._allows_partial:
+            require_no_conflicts(self._snapshot, [collection] if isinstance(collection, str) else None)
 
     @property
     def last_etag(self) -> int:
@@ -219,6 +229,7 @@ class Snapshot(Closing):
     @with_our_errors
     def collections(self) -> dict[str, int]:
         """Return the number of documents in each non-empty collection, by collection name."""
+        self._require_no_conflicts(None)
         return sizes(self._snapshot.collections())
 
     @with_our_errors
@@ -227,6 +238,7 @@ class Snapshot(Closing):
         limit: int | None = None, newest_first: bool = False,
     ) -> Scan[Document]:  # fmt: skip
         """Iterate over the documents in the snapshot. The arguments are those of `Database.scan`."""
+        self._require_no_conflicts(collection)
         return begin_scan(
             self._snapshot, prefix=prefix, collection=collection, start_after=start_after, skip=skip, limit=limit,
             newest_first=newest_first, ends_snapshot=False,

@@ -297,17 +297,18 @@ class ServerBackend(Backend):
         return Call("POST", path, body, more_ms, document_id=calls[0].document_id, may_span_shards=True)
 
     def collections(self) -> dict[str, int]:
-        return self._counts(ALL_COLLECTIONS)
+        return self._count_documents({})
 
-    def count_of(self, collection: str) -> int:
-        return sum(count for name, count in self._counts(collection).items() if folded(name) == folded(collection))
+    def whole_counts(self, collection: str | None) -> dict[str, int]:
+        if self._options.allow_partial:
+            return self.collections()
+        return self._count_documents({REQUIRE_ALL_KEY: collection or ALL_COLLECTIONS})
 
-    def _counts(self, required_collection: str) -> dict[str, int]:
-        query = {} if self._options.allow_partial else {REQUIRE_ALL_KEY: required_collection}
+    def _count_documents(self, query: dict[str, str]) -> dict[str, int]:
         reply, _ = self.router.send(Call("GET", database_path(self.name, "/collections/stats", query)))
         return {name: count for name, count in reply.json()["Collections"].items() if count and name != HILO}
 
-    def require_no_conflicts(self, collection: str | None) -> None:
+    def require_no_conflicts(self, collection: str | None, prefix: str = "") -> None:
         """Do nothing, since the server checks this as a part of each scan and count."""
 
     def scan(

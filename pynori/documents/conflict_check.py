@@ -4,21 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from pynori.documents.wire import ALL_COLLECTIONS
 from pynori.errors import IncompleteResult
 from pynori.letters import to_lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
-
     from pynori.documents.database import Database
 
 PARTIAL_RESULTS: Final = "or open the database with allow_partial=True to leave them out."
 
 
-def require_no_conflicts(documents: DocumentSnapshot, collections: Iterable[str] | None) -> None:
+class Documents(Protocol):
+    """A snapshot, which may be in another process."""
+
+    def conflicted_collections(self) -> dict[str, str]: ...
+
+
+def require_no_conflicts(documents: Documents, collections: Iterable[str] | None) -> None:
     """Raise IncompleteResult if a document of these collections, or for None of any, is in conflict."""
     conflicted = documents.conflicted_collections()
     if not conflicted:

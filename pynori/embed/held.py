@@ -302,9 +302,9 @@ class Held(Backend):
         return sizes(self.store.collections())
 
     @with_our_errors
-    def require_no_conflicts(self, collection: str | None) -> None:
+    def require_no_conflicts(self, collection: str | None, prefix: str = "") -> None:
         if self.store.conflict_counts()[0]:
-            super().require_no_conflicts(collection)
+            super().require_no_conflicts(collection, prefix)
 
     @with_our_errors
     def count(self) -> int:

@@ -57,6 +57,9 @@ class JoinedSnapshot:
     def collections(self) -> list[tuple[str, int, int, int]]:
         return [tuple(row) for row in self._call("of_snapshot", "collections", [], {})]
 
+    def conflicted_collections(self) -> dict[str, str]:
+        return dict(self._call("of_snapshot", "conflicted_collections", [], {}))
+
     def by_prefix(self, prefix: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
         return self._scan(ReceivedDocument, "by_prefix", [prefix], keywords)
 

@@ -701,6 +701,7 @@ class IndexDiscarded(OperationFailed):
 class IncompleteResult(OperationFailed):
     """A result would lack documents, because they are in conflict or could not be indexed. The message names one."""
 
+    wire_name = "Pynori.IncompleteResultException"
     code = "incomplete_result"
 
 

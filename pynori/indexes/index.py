@@ -130,6 +130,7 @@ class Index:
         self.is_superseded = False  # An automatic index that a wider, up-to-date one covers. It is deleted soon.
         self.has_replaced = False  # it took the place of an earlier definition without being built beside it
         self.successor: Index | None = None
+        self.replacement: Index | None = None  # the index that is being built beside it, or has failed there
         self.is_deleted = False  # It was deleted, and no other index took its place.
         self.is_closed = False  # It was closed together with its database.
         self.last_query: datetime | None = None

@@ -596,6 +596,7 @@ class Indexes:
     def _add_replacement(self, key: str, index: Index) -> None:
         index.is_replacement = True
         self._replacements[key] = index
+        self._indexes[key].replacement = index
         self._start(index)
 
     def _start(self, index: Index) -> None:
@@ -662,6 +663,7 @@ class Indexes:
     async def _drop_replacement(self, key: str) -> None:
         replacement = self._replacements.pop(key, None)
         if replacement is not None:
+            self._indexes[key].replacement = None
             replacement.retire(self._indexes.get(key))
             self._dispose(replacement)
             await replacement.output_permit.revoke()
@@ -883,6 +885,7 @@ class Indexes:
             fresh.is_replacement = index.is_replacement
             fresh.is_paused = index.is_paused
             fresh.is_outdated = index.is_outdated
+            fresh.replacement = index.replacement
             if index.output_permit.is_revoked:
                 await fresh.output_permit.revoke()
             fresh.take_last_query_of(index)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pynori.documents.conflict_check import PARTIAL_RESULTS, require_no_conflicts
-from pynori.errors import IncompleteResult
+from pynori.errors import IncompleteResult, OperationFailed
 from pynori.indexes.progress import IndexProgress
 from pynori.queries.plan.planner import Access
 from pynori.text.filters import lower
@@ -28,8 +28,21 @@ def require_all(plan: Plan, index: Index | None, documents: DocumentSnapshot, mo
         require_no_conflicts(documents, index.collections)
     else:
         require_no_conflicts(documents, None if plan.collection is None else [plan.collection])
+    if index is not None and (failure := describe_failed_replacement(index)):
+        raise OperationFailed(failure)
     if index is not None and moment is not None and (gap := describe_gap(index, moment)):
         raise IncompleteResult(f"{gap}, {PARTIAL_RESULTS}")
+
+
+def describe_failed_replacement(index: Index) -> str:
+    """Return why an index keeps an earlier definition than the one that was asked for, or "" if it does not."""
+    replacement = None if index.replacement is None else index.replacement.latest
+    if replacement is None or replacement.failure is None or replacement.is_reopening or index.is_auto:
+        return ""
+    return (
+        f"the new definition of the index '{index.name}' has failed: {replacement.failure}. "
+        f"Correct it, or delete the index '{replacement.name}' to go back to the old one."
+    )
 
 
 def describe_gap(index: Index, moment: Moment) -> str:

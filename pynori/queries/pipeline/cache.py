@@ -30,7 +30,7 @@ from pynori.limits import (
     QUERY_SHORT_TEXTS,
     QUERY_WORKER_MS_MAX,
 )
-from pynori.queries.completeness import describe_gap
+from pynori.queries.completeness import describe_failed_replacement, describe_gap
 from pynori.queries.dependencies import script_facts, time_read_by
 from pynori.queries.facts import etag_number
 from pynori.queries.json_text import encode
@@ -264,6 +264,8 @@ class Pipelines(QueryRequests):
             index = self.indexes.covering(plan.requirements)
         # An index is listed a moment before it has its settings and its indexer.
         if index is None or index.indexer is None or (index.is_auto and not index.was_current):
+            raise NotNative
+        if shape.options.requires_all and describe_failed_replacement(index):
             raise NotNative
         index.check_usable()
         index.note_query()

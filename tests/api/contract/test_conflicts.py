@@ -39,7 +39,7 @@ def import_versions(tmp_path, versions, *target):
 def receive(db, tmp_path):
     """Import concurrent versions into a database on a server."""
     url = db.backend.server_url()
-    return lambda *versions: import_versions(tmp_path, versions, "--url", url, "--database", db.name)
+    return lambda *versions: import_versions(tmp_path, versions, "--url", url, "--database", db.name, "--replace")
 
 
 def test_a_document_without_a_conflict_has_no_versions(db):
@@ -88,6 +88,9 @@ def check_reads_are_whole_or_refused(db, lenient):
     for read in (len, lambda handle: list(handle.scan()), lambda handle: list(handle.scan(prefix="Users/"))):
         with pytest.raises(IncompleteResult):
             read(db)
+    with pytest.raises(IncompleteResult):
+        db.collection("People").where().delete()
+    assert len(list(db.scan(prefix="pets/"))) == 1
     for id in IDS:
         db.resolve_conflict(db.conflict(id), None)
     assert [read(db, "People") for read in reads] == [1] * len(reads)
@@ -107,7 +110,10 @@ def test_a_folder_with_conflicts_refuses_such_reads_too(tmp_path, is_joined):
         pynori.open(tmp_path / "db", allow_partial=is_joined) as first,
         pynori.open(tmp_path / "db", allow_partial=not is_joined) as second,
     ):
-        check_reads_are_whole_or_refused(*((second, first) if is_joined else (first, second)))
+        strict, lenient = (second, first) if is_joined else (first, second)
+        with strict.snapshot() as snapshot, pytest.raises(IncompleteResult):
+            snapshot.scan(collection="People")
+        check_reads_are_whole_or_refused(strict, lenient)
 
 
 @pytest.mark.parametrize("is_joined", [False, True])

@@ -3,7 +3,8 @@
 import pytest
 
 import pynori
-from pynori.errors import IncompleteResult
+from pynori.errors import IncompleteResult, OperationFailed
+from tests.waiting import wait_until
 
 WITHIN = "spatial.within(spatial.point(lat, lon), spatial.circle(50, 48, 11))"
 
@@ -75,6 +76,18 @@ def test_a_static_index_that_lacks_a_document_refuses_queries_until_it_is_correc
         db.query(text)
     users.update(second, name="Bob", age=2)
     assert len(db.query(text)) == 41
+
+
+def test_a_new_definition_that_fails_is_not_hidden_by_the_old_one(db):
+    db.collection("Rows").put_many({"n": number % 2} for number in range(40))
+    text = "from index Rows where v = 1"
+    db.put_index("Rows", "from r in docs.Rows select new { v = r.n }")
+    assert len(db.query(text)) == 20
+    db.put_index("Rows", "from r in docs.Rows select new { v = 10 / (int)r.n }")
+    with pytest.raises(OperationFailed, match=r"new definition.*ReplacementOf/Rows"):
+        wait_until(lambda: len(db.query(text)) != 20, 60)
+    db.delete_index("ReplacementOf/Rows")
+    assert len(db.query(text)) == 20
 
 
 def test_a_corrected_reference_completes_an_index_and_partial_results_can_be_asked_for(tmp_path):
