@@ -10,7 +10,7 @@ import io
 import os
 import tempfile
 from collections.abc import Generator, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -32,9 +32,10 @@ from pynori.cli.keys import given_key, key_of, key_option, with_keys
 from pynori.cli.named_database import ending_on_errors, is_served_encrypted
 from pynori.cli.server import node_with, server_at, tls_keywords, with_tls
 from pynori.cli.terminal import end, say
-from pynori.client.http import RequestFailed, database_path
+from pynori.client.http import database_path
 from pynori.client.tls import token_of, variable_of
 from pynori.importer.source import PulledStream
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.net.address import host_and_path, is_secure
@@ -57,7 +58,7 @@ from pynori.security.keys import Key
     help=f"The API token for TARGET, if SOURCE is on another server.  [default: ${variable_of('target_token')}]",
 )
 def command(source: str, target: str, target_token: str | None, **choices: Any) -> None:
-    """Copy the database SOURCE to TARGET, which must be new or unused. Each is a folder or a URL.
+    """Copy the database SOURCE to the new database TARGET. Each is a folder or a URL.
 
     \b
     pynori copy shop http://127.0.0.1:8080/Shop          a folder to a server
@@ -120,11 +121,13 @@ def _copy_to_server(source: str, target: _Target, order: RestoreOrder) -> dict[s
     if order.key is not None and not is_secure(target.url):
         raise click.UsageError("only a server with an https address can encrypt the copy. Use --in-the-clear.")
     options = msgspec.json.encode(restore.request_body(target.name, order)) + b"\n"
-    url = node_with(target.url, target.name, target.token)
-    with server_at(url, limits.DUMP_ANSWER_WAIT_MS, target.token) as client:
-        with suppress(RequestFailed):  # The server decides, but only after the whole source has been sent.
-            if client.get_json(database_path(target.name, "/stats"))["CountOfDocuments"]:
-                end(exit_codes.CONFLICT, f"{target.name} already has documents, so nothing was copied")
+    with server_at(target.url, limits.DUMP_ANSWER_WAIT_MS, target.token) as client:
+        if to_lower(target.name) in map(to_lower, client.get_json("/databases?namesOnly=true")["Databases"]):
+            end(
+                exit_codes.CONFLICT,
+                f"the database {target.name} already exists, so nothing was copied. A copy creates its target, and "
+                "takes --replication-factor and --consistency. Choose a new name, or delete that database first.",
+            )
         with _stream_of(source, order) as frames:
             body = chain([options], frames)
             started = client.request("POST", "/admin/restore/stream", body, "application/octet-stream")

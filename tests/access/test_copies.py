@@ -47,17 +47,14 @@ def test_an_encrypted_database_stays_encrypted(certificates, tmp_path: Path) -> 
     write_private(key := tmp_path / "vault.key", KEY.text().encode())
     with started(certificates, data_dir=tmp_path / "data", master_key_path=master) as node:
         operator = node.bearer("Operator").token
-        for name in ("vault", "unused"):
-            run(node, operator, "database", "create", name, "--key-file", key)
+        run(node, operator, "database", "create", "vault", "--key-file", key)
         node.root.call("PUT", "/databases/vault/docs?id=a", {"Text": MARKER}, 201)
         export = ("export", "--database", "vault", "-o", tmp_path / "vault.jsonl")
         assert "--in-the-clear" in run(node, operator, *export, code=2)
         run(node, operator, *export, "--output-key-file", key)
         copy = ("copy", f"{node.url}/vault")
-        assert "is encrypted" in run(node, operator, *copy, f"{node.url}/unused", "--in-the-clear", code=1)
-        for target in (f"{node.url}/unused", f"{node.url}/new", tmp_path / "folder"):
+        for target in (f"{node.url}/new", tmp_path / "folder"):
             run(node, operator, *copy, target, "--target-key-file", key)
-        for name in ("unused", "new"):
-            assert node.root.call("GET", f"/databases/{name}/docs?id=a")["Results"][0]["Text"] == MARKER
-            assert node.root.call("GET", f"/databases?name={name}")["IsEncrypted"]
+        assert node.root.call("GET", "/databases/new/docs?id=a")["Results"][0]["Text"] == MARKER
+        assert node.root.call("GET", "/databases?name=new")["IsEncrypted"]
         assert not files_with(tmp_path)

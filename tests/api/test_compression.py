@@ -107,6 +107,7 @@ def test_the_command_line(tmp_path: Path, url: str) -> None:
     run("compact", folder)
     assert sum(codings(folder)) == len(ORDERS)
 
+    url = f"{url}-copy"
     run("copy", folder, url)
     assert run("compression", "show", url).stdout == "Orders\n"
     run("compression", "enable", url)

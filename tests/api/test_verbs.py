@@ -62,6 +62,7 @@ def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
 
 def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     """With versions, times, attachments, indexes and the position of a watch; no id is given again."""
+    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         rows = db.collection("Rows")
         rows.delete(rows.put_many({"n": n} for n in range(5_000))[-1])
@@ -129,6 +130,7 @@ def configurations_of(place: Path | str) -> dict[str, object]:
 
 def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> None:
     """Every configuration goes to a server and back, and copying adds no revision."""
+    url = f"{url}-copy"
     with pynori.open(tmp_path / "db") as db:
         users = db.collection("Users", unique=["name"])
         users.keep_revisions(5)
@@ -156,30 +158,25 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
             assert users.get("users/bob") is None
 
 
-@pytest.mark.parametrize("use", ["deleted document", "rule", "value", "late write"])
-def test_a_copy_replaces_no_database_that_has_been_used(tmp_path: Path, url: str, monkeypatch, use: str) -> None:
-    server, _, name = url.rpartition("/")
+@pytest.mark.parametrize("is_created_meanwhile", [False, True])
+def test_a_copy_replaces_no_database(tmp_path: Path, url: str, monkeypatch, is_created_meanwhile: bool) -> None:
+    target = f"{url}-copy"
+
+    def create_at_end(backups, frames_of=copy.frames_of):
+        *frames, last = frames_of(backups)
+        yield from frames
+        pynori.open(target).close()
+        yield last
+
     with pynori.open(tmp_path / "db") as source:
         source.put("copied", {})
-    with pynori.open(url) as db, HttpClient(server) as client:
-        if use == "deleted document":
-            db.put("own", {})
-            db.delete("own")
-        elif use == "rule":
-            db.collection("Rows").keep_revisions(3)
-        elif use == "value":
-            client.call("PUT", f"/databases/{name}/cmpxchg?key=lock&index=0", {"Object": 1})
-        else:
-
-            def write_at_end(backups, frames_of=copy.frames_of):
-                *frames, last = frames_of(backups)
-                yield from frames
-                db.put("own", {})
-                yield last
-
-            monkeypatch.setattr(copy, "frames_of", write_at_end)
-        run("copy", tmp_path / "db", url, code=exit_codes.CONFLICT)
-        assert db.get("copied") is None and (db.get("own") is not None) == (use == "late write")
+    if is_created_meanwhile:
+        monkeypatch.setattr(copy, "frames_of", create_at_end)
+    else:
+        pynori.open(target).close()
+    assert "exist" in run("copy", tmp_path / "db", target, code=exit_codes.CONFLICT).stderr
+    with pynori.open(target, create=False) as db:
+        assert db.get("copied") is None
         db.put("next", {})
 
 

@@ -1,7 +1,5 @@
 """`pynori copy` and `pynori restore` with shards and with several copies."""
 
-import pytest
-
 import pynori
 from pynori.backup.streams import Received
 from tests.backup.test_commands import run
@@ -67,14 +65,11 @@ def test_a_restore_makes_the_copies_that_the_original_had(own_cluster, tmp_path)
             assert len(again.through(node).ask("GET", "/hilo/next", tag="things")["ServerTag"]) == 4
 
 
-@pytest.mark.parametrize("is_created_first", [False, True])
-def test_a_folder_gets_three_copies_and_the_consistency_that_is_asked_for(own_cluster, tmp_path, is_created_first):
+def test_a_folder_gets_three_copies_and_the_consistency_that_is_asked_for(own_cluster, tmp_path):
     with pynori.open(tmp_path / "shop") as shop:
         shop.collection("Users", unique=["name"]).put({"name": "Ada"})
     target = Db(own_cluster.nodes[0].url, "Shop")
-    if is_created_first:
-        run("database", "create", "Shop", "--consistency", "strong", "--url", target.url)
-    run("copy", tmp_path / "shop", address(target), *([] if is_created_first else ["--consistency", "strong"]))
+    run("copy", tmp_path / "shop", address(target), "--consistency", "strong")
     assert member_counts(target) == [3]
     with pynori.open(address(target), consistency="strong", topology_cache=False) as shop:
         assert shop.collection("Users").put({"name": "Bob"}) == "users/2-A"

@@ -27,7 +27,6 @@ from pynori.security.keys import Key
 from pynori.server.base.bodies import NUMBER, OBJECT, SWITCH, TEXT, not_supported, typed
 from pynori.server.base.operations import Operation
 from pynori.server.services.imports import LoopCalls
-from pynori.server.transfer.empty_targets import delete_unused, order_for_target
 from pynori.server.transfer.restores import Restore, check_new_name, find_files
 
 MISSING = {
@@ -61,8 +60,7 @@ async def start(request: Request) -> Response:
 async def start_from_stream(request: Request) -> Response:
     """Start a restore like `/admin/restore/database`, of the backup in the body, for `pynori copy`.
 
-    The body is a line of JSON with the options, and then the response of `/admin/backup/stream`. The database
-    may exist on this node if it has never been used.
+    The body is a line of JSON with the options, and then the response of `/admin/backup/stream`.
     """
     server, stream, received = request.server, request.stream, Received()
     assert stream is not None
@@ -74,14 +72,9 @@ async def start_from_stream(request: Request) -> Response:
         name = body.get("DatabaseName") or ""
         order = replace(_order_of(body, received), is_copy=True)
         request.note(database=name, source=str(received))
-        if exists := server.state.records.has(name) or server.state.sharded.get(name) is not None:
-            order = await order_for_target(server, name, order)
-        else:
-            check_new_name(server, name)
+        check_new_name(server, name)
         order = replace(order, last_file=await server.imports.run(operation, partial(received.receive, upload)))
         files = await asyncio.to_thread(find_files, order)
-        if exists:
-            await delete_unused(server, name)
     except BaseException as error:
         received.close()
         operation.fail(error if isinstance(error, Exception) else OperationCanceled("the client disconnected"))

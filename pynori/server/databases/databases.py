@@ -359,13 +359,7 @@ class Databases(OpenDatabases):
         terms = replace(terms, with_others=frozenset(nodes))
         return list(filter(None, [await self.removal.remove(name, tag, terms) for tag in nodes]))
 
-    async def delete_for_replacement(self, name: str) -> None:
-        """Delete a database with its files. Certificates and tokens keep their access to its name."""
-        await self._delete(name, True, keeps_permissions=True)
-
-    async def _delete(
-        self, name: str, hard: bool, expected_index: int | None = None, keeps_permissions: bool = False
-    ) -> int:
+    async def _delete(self, name: str, hard: bool, expected_index: int | None = None) -> int:
         """Delete one database and this node's files of it, and return the raft index.
 
         `Instances` later tells the cluster that this node has finished the deletion.
@@ -381,7 +375,7 @@ class Databases(OpenDatabases):
             tag = self._state.node_tag
             was_here = records.has(name) and records.is_here(name)
             spared = [tag] if self.files.in_memory else []
-            raft_index, existed = await records.delete(name, hard, None, spared, keeps_permissions, expected_index)
+            raft_index, existed = await records.delete(name, hard, None, spared, expected_index=expected_index)
             if not existed or not was_here:
                 return raft_index
             database = await self.close(name)
