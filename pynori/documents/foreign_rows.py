@@ -17,6 +17,7 @@ from pynori.errors import InvalidArgument
 
 READS: Final = ("newest", "extension", "extensions", "revision")  # the methods of a snapshot that a shard runs
 OVERWRITTEN_OWNER: Final = "overwritten owner"  # the read that is `export.differences.overwritten_owner`
+OTHER_ENTRIES: Final = "other entries"  # the read that is `export.differences.owner_of_other_entries`
 
 
 class ForeignRow(msgspec.Struct, array_like=True, frozen=True):
@@ -55,10 +56,12 @@ def read_rows(
     snapshot: DocumentSnapshot, read: str, arguments: Sequence[Any], options: Mapping[str, Any]
 ) -> list[ForeignRow]:
     """Return what `ShardImports.read_rows` gives another shard."""
-    if read == OVERWRITTEN_OWNER:
-        from pynori.documents.export.differences import overwritten_owner  # It uses modules that use this one.
+    from pynori.documents.export import differences  # It uses modules that use this one.
 
-        result = overwritten_owner(snapshot, *arguments)
+    if read == OVERWRITTEN_OWNER:
+        result = differences.overwritten_owner(snapshot, *arguments)
+    elif read == OTHER_ENTRIES:
+        result = differences.owner_of_other_entries(snapshot, *arguments)
     elif read in READS:
         result = getattr(snapshot, read)(*arguments, **options)
     else:

@@ -7,22 +7,20 @@ import can be repeated. An element that cannot be read is none either, since the
 
 from __future__ import annotations
 
-import math
 from collections import Counter as Tally
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from pynori_core.documents import DocumentSnapshot, key_of
+from pynori_core.documents import key_of
 
 from pynori import limits
 from pynori.documents.counters import Counter
-from pynori.documents.export.lookups import snapshot_with
+from pynori.documents.export.lookups import overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
 from pynori.documents.names import find_named
 from pynori.documents.series.commands import bounds_of, is_incremental
-from pynori.documents.series.reads import Series
 from pynori.documents.series.times import time_of
 from pynori.dumps import legacy
 from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
@@ -39,6 +37,7 @@ from pynori.dumps.elements import (
     metadata_of,
 )
 from pynori.dumps.indexes import definition_of, without_analyzers
+from pynori.dumps.options import DumpOptions
 from pynori.dumps.reader import SECTIONS, DumpReader
 from pynori.dumps.segments import entries_of, read_segment, summed
 from pynori.dumps.selection import Selection
@@ -58,6 +57,7 @@ class ClashSearch:
     """One pass over a dump. It reads the database of `writes`, and writes nothing."""
 
     def __init__(self, reader: DumpReader, writes: Writes, target: CatalogTarget, has_documents: bool) -> None:
+        self.has_met_stored = False  # whether the database has one of the dump's documents
         self._reader = reader
         self._database = writes.database
         self._on_loop = writes.on_loop
@@ -151,6 +151,7 @@ class ClashSearch:
         metadata = metadata_of(json)
         if metadata.collection == "@hilo" or (stored := self._stored_json(metadata.id)) is None:
             return
+        self.has_met_stored = True
         if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
             return
         imported = None
@@ -158,18 +159,8 @@ class ClashSearch:
             [(_, imported)] = self._selection.transformed([(metadata, json)])
         if imported is None:
             self._spared.add(lower(metadata.id))
-        elif (
-            not stored or not is_same_document(stored, imported) or self._differs_beside(metadata_of(stored), metadata)
-        ):
+        elif not stored or not is_equal_document(stored, imported, metadata, self._options):
             self._add(DOCUMENTS, f"'{metadata.id}'")
-
-    def _differs_beside(self, stored: Metadata, imported: Metadata) -> bool:
-        """Return whether the id has another spelling, or an attachment of the same name another content."""
-        hashes = {lower(attachment.name): attachment.hash for attachment in stored.attachments or ()}
-        attachments = imported.attachments if "Attachments" in self._options.types else None
-        return stored.id != imported.id or any(
-            hashes.get(lower(attachment.name), attachment.hash) != attachment.hash for attachment in attachments or ()
-        )
 
     def _check_version(self, text: bytes) -> None:
         """A version in conflict would put a stored document in conflict, or replace it."""
@@ -222,38 +213,31 @@ class ClashSearch:
             return
         _, packed, deleted = read_segment(b"".join(self._reader.raw), time_of(place.baseline))
         entries = summed(entries_of(packed)) if is_incremental(place.name) else entries_of(packed)
-        wanted: dict[Any, tuple[Any, ...]] = dict.fromkeys(deleted, ()) | {
-            entry.time: entry.values for entry in entries
-        }
+        wanted: list[tuple[Any, Sequence[Any]]] = [(time, ()) for time in deleted]
+        wanted += [(entry.time, entry.values) for entry in entries]
         if wanted:
-            self._compare_series(place.doc_id, place.name, min(wanted), max(wanted), wanted.get)
+            times = [time for time, _ in wanted]
+            self._compare_series(place.doc_id, place.name, min(times), max(times), wanted)
 
     def _check_deleted_range(self, text: bytes) -> None:
         deleted = decoded(text, DeletedRange)
-        self._compare_series(deleted.doc_id, deleted.name, *bounds_of(deleted.low, deleted.high), lambda time: ())
+        self._compare_series(deleted.doc_id, deleted.name, *bounds_of(deleted.low, deleted.high), None)
 
     def _compare_series(
-        self, id: str, name: str, low: int, high: int, values_at: Callable[[int], tuple[Any, ...] | None]
+        self, id: str, name: str, low: int, high: int, wanted: Sequence[tuple[int, Sequence[float]]] | None
     ) -> None:
-        """Compare the stored entries of a range. `values_at` returns () for a deletion, and None for no change."""
+        """Compare the stored entries of a range with the dump's. `wanted` is None if the dump deletes the range."""
         if (owner := self._owner_of(id)) is None or not owner.has_flag("HasTimeSeries"):
             return
-        with snapshot_with(self._database, id) as snapshot:
-            # The entries on another shard cannot be read from here, so they count as different.
-            if not isinstance(snapshot, DocumentSnapshot) or any(
-                (values := values_at(time)) is not None and _numbers(values) != _numbers(stored)
-                for chunk in Series(snapshot, id, name).chunks(low, high)
-                for time, *stored in zip(chunk.times, *chunk.columns, strict=True)
-            ):
-                self._add(EXTENSIONS, f"'{name}' of '{id}'")
+        if overwrites_entries(self._database, id, name, low, high, wanted):
+            self._add(EXTENSIONS, f"'{name}' of '{id}'")
 
     # ---- the catalog
 
     def _check_value(self, text: bytes) -> None:
         value = decoded(text, ExchangeValue)
         stored = self._on_loop(partial(self._target.stored_value, value.key))
-        imported = (value.value or "null").encode()
-        if stored is not None and not is_same_document(b'{"Value":%b}' % stored, b'{"Value":%b}' % imported):
+        if stored is not None and not is_same_value(stored, value.value):
             self._add(VALUES, f"'{value.key}'")
 
     def _check_record(self, text: bytes) -> None:
@@ -292,6 +276,16 @@ class ClashSearch:
                     self._add(DEFINITIONS, f"the index '{name}'")
 
 
-def _numbers(values: Iterable[float]) -> list[float]:
-    """Return the values of an entry without the NaN that fill its columns."""
-    return [value for value in values if not math.isnan(value)]
+def is_equal_document(stored: bytes, imported: bytes, metadata: Metadata, options: DumpOptions) -> bool:
+    """Return whether two documents agree in their JSON, the spelling of their ids, and attachments of the same name."""
+    stored_metadata = metadata_of(stored)
+    if stored_metadata.id != metadata.id or not is_same_document(stored, imported):
+        return False
+    hashes = {lower(attachment.name): attachment.hash for attachment in stored_metadata.attachments or ()}
+    attachments = metadata.attachments if "Attachments" in options.types else None
+    return all(hashes.get(lower(listed.name), listed.hash) == listed.hash for listed in attachments or ())
+
+
+def is_same_value(stored: bytes, imported: str | None) -> bool:
+    """Return whether a compare-exchange value has the JSON that the dump gives it. None stands for a deletion."""
+    return is_same_document(b'{"Value":%b}' % stored, b'{"Value":%b}' % (imported or "null").encode())

@@ -12,6 +12,7 @@ A write with `Flag.INTERIM` creates no revision.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from pynori_core.bulk import add_dumped, object_end
@@ -23,13 +24,15 @@ from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.kinds import Flag
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.uploads import Upload
+from pynori.dumps.clashes import is_equal_document
 from pynori.dumps.elements import Metadata, metadata_of
+from pynori.dumps.guard import ids_in
 from pynori.dumps.hilo import highest_number
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.reader import ShortCut
 from pynori.dumps.selection import Selection
-from pynori.dumps.writes import Write, Writes
-from pynori.errors import InvalidArgument
+from pynori.dumps.writes import REFUSALS, Write, Writes
+from pynori.errors import Conflict, InvalidArgument, OperationCanceled
 from pynori.importer.contents import is_same_document
 from pynori.text.filters import lower
 
@@ -53,8 +56,12 @@ class DocumentImport:
     @property
     def short_cut(self) -> ShortCut | None:
         """The fast path for `DumpReader.elements`, or None if the options require a look at each document."""
+        if (guard := self._writes.guard) is not None and guard.has_met_stored:
+            return None
         is_plain = not (self._options.looks_at_documents or self._options.collections or self._writes.has_history)
-        return self._take_plain if is_plain else None
+        if not is_plain:
+            return None
+        return self._take_plain if guard is None else self._take_new
 
     def _take_plain(self, text: bytes, start: int) -> int:
         """Add the run of plain documents at `start` to the current batch, and return the offset after it."""
@@ -66,6 +73,26 @@ class DocumentImport:
             run = text[start:end]
             self._writes.result.count(KIND, len(batch) - before, len(run))
             self._writes.added(Write(KIND, "documents", partial(self._add_plain, run, 0), partial(self._each_of, run)))
+        return end
+
+    def _take_new(self, text: bytes, start: int) -> int:
+        """Do what `_take_plain` does, on the condition that none of the documents exists."""
+        self._writes.limit_postponed()
+        end = self._add_plain(text, start, Batch())  # The checks must come before the puts, so this only finds the end.
+        run = text[start:end]
+        try:
+            ids = ids_in(run)
+        except (ValueError, RecursionError):
+            return start
+
+        def add(batch: Batch) -> None:
+            for id in ids:
+                batch.check(id, "")
+            self._add_plain(run, 0, batch)
+
+        if ids:
+            self._writes.result.count(KIND, len(ids), len(run))
+            self._writes.add(Write(KIND, "documents", add, partial(self._each_of, run)))
         return end
 
     def _add_plain(self, text: bytes, start: int, batch: Batch) -> int:
@@ -105,7 +132,7 @@ class DocumentImport:
 
     def _takes(self, metadata: Metadata, json: bytes) -> bool:
         """Return whether to import a document. A HiLo document is skipped if it would lower the stored number."""
-        if metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower()):
+        if _is_hilo(metadata):
             with snapshot_with(self._writes.database, metadata.id) as snapshot:
                 present = snapshot.get(metadata.id)
             if present is not None and highest_number(present.json) > highest_number(json):
@@ -157,9 +184,39 @@ class DocumentImport:
         # one. So if tombstones are imported and the put is refused, delete the stored document and try again.
         note_refusal = partial(self._note_refusal, metadata)
         write = Write(KIND, f"document '{id}'", put, on_left_out=note_refusal, document_id=id, size_bytes=len(json))
-        if "Tombstones" not in self._options.types:
-            return write
-        return write._replace(instead=lambda: [write._replace(add=replace)])
+        if "Tombstones" in self._options.types:
+            write = write._replace(instead=partial(list, [write._replace(add=replace)]))
+        return write if self._writes.guard is None else self._guard(write, metadata, json)
+
+    def _guard(self, write: Write, metadata: Metadata, json: bytes) -> Write:
+        """Return a write that only replaces what the guard allows.
+
+        Its first try may expect an outdated version, because earlier writes of the import are still under way. They are
+        stored by the time of the second.
+        """
+        guard = self._writes.guard
+        assert guard is not None
+
+        def is_replaceable(stored: bytes) -> bool:
+            if _is_hilo(metadata):
+                return highest_number(stored) <= highest_number(json)
+            return is_equal_document(stored, json, metadata, self._options)
+
+        def try_again() -> list[Write]:
+            try:
+                return [_expecting(write, guard.expected_version(metadata.id, is_replaceable))]
+            except OperationCanceled:
+                raise
+            except REFUSALS as error:
+                self._writes.result.leave_out(KIND, write.what, error)
+                self._note_refusal(metadata)
+                return []
+
+        expected = ""
+        if guard.has_met_stored or _is_hilo(metadata):
+            with suppress(Conflict):
+                expected = guard.expected_version(metadata.id, is_replaceable)
+        return _expecting(write, expected)._replace(instead=try_again)
 
     def _is_stored(self, id: str, json: bytes) -> bool:
         if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
@@ -178,3 +235,19 @@ class DocumentImport:
         with snapshot_with(self._writes.database, metadata.id) as snapshot:
             if metadata.has_flag("HasRevisions") or snapshot.newest(metadata.id) is not None:
                 self._writes.refused.add(lower(metadata.id))
+
+
+def _is_hilo(metadata: Metadata) -> bool:
+    return metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower())
+
+
+def _expecting(write: Write, change_vector: str) -> Write:
+    """Return a write that is refused, as its alternatives are, unless its document has this change vector."""
+
+    def add(batch: Batch) -> None:
+        batch.check(write.document_id, change_vector)
+        write.add(batch)
+
+    if (instead := write.instead) is None:
+        return write._replace(add=add)
+    return write._replace(add=add, instead=lambda: [_expecting(other, change_vector) for other in instead()])

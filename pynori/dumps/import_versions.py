@@ -200,8 +200,11 @@ class VersionImport:
         ticks = moment_ticks(tombstone.last_modified, "'LastModified'") if tombstone.last_modified else 0
         if self._writes.joins_history(present.collection):
             ticks = 0
+        expected = None if self._writes.guard is None else self._writes.guard.expected_version(id)
 
         def delete(batch: Batch) -> None:
+            if expected is not None:
+                batch.check(id, expected)
             batch.flags = Flag.INTERIM if last is not None and is_deletion(last) else 0
             batch.ticks = ticks
             batch.delete(id)
@@ -222,6 +225,8 @@ class VersionImport:
         if owner is None or not self._writes.options.has_collection(owner.collection):
             return None
         self._writes.require_accepted(id)
+        if self._writes.guard is not None:
+            self._writes.guard.expected_version(id)  # It raises if the document is another client's.
         if tombstone.type == "Counter":
             return counter_command(id, [(CounterAction.DELETE, rest[0], 0)])
         # A replaced attachment leaves a tombstone too, so delete only one with the tombstone's hash and content type.

@@ -4,7 +4,8 @@
 `import_*` modules turn elements into writes, and `writes.py` commits those in batches. An element that is refused is
 left out and reported in the result. Any other error ends the import.
 
-Unless the dump may replace what differs, `clashes.py` reads all of it first.
+Unless the dump may replace what differs, `clashes.py` reads all of it first, and `guard.py` then protects what
+other clients write.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from pynori.documents.export.lookups import count_documents
 from pynori.dumps import legacy
 from pynori.dumps.catalog import CatalogTarget
 from pynori.dumps.clashes import ClashSearch
+from pynori.dumps.guard import Guard
 from pynori.dumps.import_catalog import CatalogImport
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.import_documents import DocumentImport
@@ -58,7 +60,10 @@ def run_import(file: IO[bytes], target: CatalogTarget, writes: Writes, report: C
                 is_encrypted = database.options.key is not None
                 kept = temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted)
                 with open_dump(_keeping(file, stack.enter_context(kept)), options.key, progress) as reader:
-                    ClashSearch(reader, writes, target, has_documents).run()
+                    search = ClashSearch(reader, writes, target, has_documents)
+                    search.run()
+                if not options.replaces:
+                    writes.guard = Guard(database, search.has_met_stored)
                 kept.seek(0)
                 file = kept
         with open_dump(file, options.key, progress) as reader:

@@ -24,6 +24,7 @@ from pynori.documents.database import Batch, Database
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import RevisionRules
+from pynori.dumps.guard import Guard
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import (
@@ -85,6 +86,7 @@ class Writes:
         self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
         # The rules under which the database keeps a history of its own, which the import must not rewrite.
         self.revision_rules = RevisionRules()
+        self.guard: Guard | None = None  # It is set if the import may replace nothing that differs.
         self.batch = Batch()
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")
@@ -238,7 +240,10 @@ class Writes:
     def _submit_batch(self, batch: Batch) -> list[CommandResult]:
         if not len(batch):
             return []
-        return self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
+        results = self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
+        if self.guard is not None:
+            self.guard.note_stored(results)
+        return results
 
     def _store(self, writes: Sequence[Write]) -> None:
         try:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Iterable, Sequence
+
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
@@ -35,6 +38,31 @@ def overwritten_owner(snapshot: DocumentSnapshot, text: bytes) -> StreamItem | N
         return owner if line and owner and _differs(snapshot, line) else None
     except (InvalidArgument, ValueError):  # No document can have such an id, name or time.
         return None
+
+
+def owner_of_other_entries(
+    snapshot: DocumentSnapshot,
+    id: str,
+    name: str,
+    low: int,
+    high: int,
+    wanted: Iterable[tuple[int, Sequence[float]]] | None,
+) -> StreamItem | None:
+    """Return the row of a document if an entry of its time series in a range differs from `wanted`, or else None.
+
+    `wanted` has times with their values, and no values for a deletion. None deletes the whole range.
+    """
+    values_by_time = dict(wanted or ())
+    for chunk in Series(snapshot, id, name).chunks(low, high):
+        for time, *stored in zip(chunk.times, *chunk.columns, strict=True):
+            if wanted is None or _numbers(values_by_time.get(time, stored)) != _numbers(stored):
+                return snapshot.newest(id)
+    return None
+
+
+def _numbers(values: Iterable[float]) -> list[float]:
+    """Return the values of an entry without the NaN that fill its columns."""
+    return [value for value in values if not math.isnan(value)]
 
 
 def _differs(snapshot: DocumentSnapshot, line: ValueLine) -> bool:

@@ -6,14 +6,15 @@ that holds the id, which blocks the calling thread.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, cast
 
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import Database, StoredDocument
-from pynori.documents.foreign_rows import ForeignRow
+from pynori.documents.export.differences import owner_of_other_entries
+from pynori.documents.foreign_rows import OTHER_ENTRIES, ForeignRow
 from pynori.documents.other_shards import BlockingReads, ForeignDocument, as_read
 from pynori.errors import with_our_errors
 
@@ -38,6 +39,17 @@ def head_of(database: Database, id: str) -> StoredDocument | ForeignDocument | N
     if reads is None or reads.holds(id):
         return database.head(id)
     return with_our_errors(as_read)(reads.fetch([id], has_json=False)[0], True)
+
+
+def overwrites_entries(
+    database: Database, id: str, name: str, low: int, high: int, wanted: Sequence[tuple[int, Sequence[float]]] | None
+) -> bool:
+    """Return whether `owner_of_other_entries` finds a difference. It blocks if another shard holds the document."""
+    reads = database.blocking_reads()
+    if reads is not None and not reads.holds(id):
+        return bool(reads.read_rows(id, OTHER_ENTRIES, (id, name, low, high, wanted), {}))
+    with closing(database.snapshot()) as snapshot:
+        return owner_of_other_entries(snapshot, id, name, low, high, wanted) is not None
 
 
 async def count_documents(database: Database) -> int:

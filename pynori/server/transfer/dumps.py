@@ -19,6 +19,7 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.export.lookups import count_documents
 from pynori.dumps.catalog import Catalog, CatalogTarget
+from pynori.dumps.clashes import is_same_value
 from pynori.dumps.exporting import export_pieces, file_pieces
 from pynori.dumps.importing import run_import
 from pynori.dumps.options import DumpOptions
@@ -34,6 +35,8 @@ from pynori.server.server import Server
 from pynori.server.services.imports import LoopCalls
 from pynori.server.transfer.dump_record import RecordImport, dumped_record
 from pynori.server.transfer.sharding.dumps import JoinedSections
+
+_WRITTEN_MEANWHILE = "another client has written it during the import. Use --replace to let the dump win."
 
 
 async def import_dump(
@@ -72,6 +75,7 @@ class _ClusterTarget(CatalogTarget):
         self._state = server.state
         self._name = opened.name
         self._database = opened.database
+        self._replaces = options.replaces
         self._subscriptions = opened.subscriptions
         self._record = RecordImport(server, opened.name, options, result, is_empty)
 
@@ -99,11 +103,14 @@ class _ClusterTarget(CatalogTarget):
         await self._state.identities.seed(self._name, name, last)
 
     async def put_value(self, key: str, json: str | None) -> None:
-        """Store a compare-exchange value, or delete it if `json` is None, whatever its present version is."""
+        """Store a compare-exchange value, or delete it if `json` is None. Only `replaces` lets it change one."""
         if key.lower().startswith(GUARD_PREFIX):
             return  # it belongs to a change vector of the other cluster
         values = self._state.compare_exchange
-        index = present.index if (present := values.get(self._name, key)) else 0
+        present = values.get(self._name, key)
+        if present is not None and not self._replaces and not is_same_value(present.value, json):
+            raise ConcurrencyError(_WRITTEN_MEANWHILE)
+        index = present.index if present else 0
         for _ in range(limits.RECORD_UPDATE_TRIES_MAX):
             if json is None:
                 outcome = await values.delete(self._name, key, index)
@@ -112,6 +119,8 @@ class _ClusterTarget(CatalogTarget):
                 outcome = await values.put(self._name, key, index, *value_of(json.encode()))
             if outcome.successful:
                 return
+            if not self._replaces:
+                raise ConcurrencyError(_WRITTEN_MEANWHILE)
             index = outcome.index
         raise ConcurrencyError("it keeps being changed concurrently")
 
