@@ -24,6 +24,7 @@ class BackupOrder:
     # The key of the cluster's state in base64, for the files of a stopped server that has a master key.
     state_key: str = ""
     without_state: bool = False  # Leave out what a stopped server keeps in that state.
+    include_secrets: bool = False  # Write the passwords and keys of tasks, even if the file is not encrypted.
 
 
 @dataclass(frozen=True, slots=True)

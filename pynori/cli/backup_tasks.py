@@ -27,6 +27,9 @@ ALL = "*"  # in the place of a database
 UNITS_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 RUNNING_POLL_MS = 200
 TASK = click.option("--name", help="The name or id of the task, if there are several.")
+INCLUDE_SECRETS = click.option(
+    "--include-secrets", is_flag=True, help="Write the passwords and keys of tasks into an unencrypted backup too."
+)
 DATABASE = click.argument("database")
 
 subcommands = click.Group()
@@ -68,6 +71,7 @@ def duration(text: str) -> str:
 @click.option("--keep-last", type=click.IntRange(1), help="Keep this many full backups with their incremental ones.")
 @click.option("--snapshot", is_flag=True, help="Include the index files in full backups.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backups with this key.")
+@INCLUDE_SECRETS
 @click.option("--node", type=NODE_AS_TAG, help="The preferred node for the backups.")
 @click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
 @click.option("--name", default="Backup", show_default=True, help="The name of the task.")
@@ -75,7 +79,7 @@ def duration(text: str) -> str:
 def schedule(
     url: str, database: str, backups: str, full: str, incremental: str | None, time_zone: str, keep_for: str | None,
     keep_last: int | None, snapshot: bool, backup_key_file: Path | None, node: str | None, pin: bool, name: str,
-    replace: bool,
+    replace: bool, include_secrets: bool,
 ) -> None:  # fmt: skip
     """Back up DATABASE on a schedule to BACKUPS, a folder on the server or an S3 bucket.
 
@@ -92,7 +96,7 @@ def schedule(
         "Name": name, "BackupType": "Snapshot" if snapshot else "Backup", "MentorNode": node, "PinToMentorNode": pin,
         "FullBackupFrequency": full, "IncrementalBackupFrequency": incremental, "TimeZone": time_zone,
         "RetentionPolicy": {"MinimumBackupAgeToKeep": keep_for, "MinimumBackupCountToKeep": keep_last},
-        "BackupEncryptionSettings": {"Key": key.text()} if key else None,
+        "BackupEncryptionSettings": {"Key": key.text()} if key else None, "IncludeSecrets": include_secrets,
         **({"LocalSettings": {"FolderPath": place}} if isinstance(place, str) else {"S3Settings": place}),
     }  # fmt: skip
     with server_at(url) as client:

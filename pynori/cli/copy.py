@@ -165,7 +165,9 @@ def _backup_of_folder(source: Path, key: str, allow_partial: bool) -> Iterator[F
         why = "the server keeps the indexes, rules and compare-exchange values of this database encrypted"
         raise click.UsageError(f"{why}. Use --master-key-file, or --allow-partial to copy the documents alone.")
     with tempfile.TemporaryDirectory(prefix=".copying-", dir=parent if is_beside else None) as temporary:
-        back_up_folder(str(source), BackupOrder(temporary, key=key, without_state=is_state_locked))
+        back_up_folder(
+            str(source), BackupOrder(temporary, key=key, without_state=is_state_locked, include_secrets=True)
+        )
         yield Folder(temporary)
 
 

@@ -33,33 +33,36 @@ CODES = {
 
 
 @contextmanager
-def database_at(place: str) -> Iterator[pynori.Database]:
-    """Open a database that exists. The folder of a single shard is refused."""
+def database_at(place: str, only_reads: bool = False) -> Iterator[pynori.Database]:
+    """Open a database that exists. `requiring_whole_database` says which folders are refused."""
     require_owner(Path(place))
     with ending_on_errors():
         key = key_of(Path(place))
-        with requiring_whole_database():
+        with requiring_whole_database(only_reads):
             opened = pynori.open(place, create=False, cache="none", topology_cache=False, key=key, **tls_keywords())
         with opened:
             yield opened
 
 
 @contextmanager
-def requiring_whole_database() -> Iterator[None]:
+def requiring_whole_database(only_reads: bool) -> Iterator[None]:
     """End the program if the block opens the folder of one shard, whose documents would pass for the database.
 
-    The folder of one member of a strong database may be all that is left of it. So that is used, with exit code 8.
+    The folder of one member of a strong database may be all that is left of it. So a command that only reads
+    may use it, and exits with 8. One that writes is refused, because the node would put its writes aside.
     """
     try:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("error", OneShardWarning)
-            warnings.simplefilter("always", OneMemberWarning)
+            warnings.simplefilter("always" if only_reads else "error", OneMemberWarning)
             yield
         for doubt in caught:
             if doubt.category is OneMemberWarning:
                 click.get_current_context().meta[exit_codes.DOUBT] = str(doubt.message)
             else:
                 warnings.showwarning(doubt.message, doubt.category, doubt.filename, doubt.lineno)
+    except OneMemberWarning as warning:
+        end(exit_codes.FAILED, f"{warning} Nothing was changed. Use the database through its server.")
     except OneShardWarning as warning:
         end(exit_codes.FAILED, f"{warning}. Use the database through its server, or rescue it with `pynori salvage`.")
 

@@ -28,7 +28,7 @@ from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.model.sharding import SEPARATOR, State, state_of
-from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
+from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
 from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
@@ -66,7 +66,8 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
             if isinstance(destination, Folder):
                 _refuse_folder_of_database(destination.path, data)
             state = stack.enter_context(closing(_state_of(data, Key(order.state_key) if order.state_key else None)))
-            source = _StoppedSource(held, directory, key, state)
+            is_encrypted = bool(order.key) or (key is not None and not order.in_the_clear)
+            source = _StoppedSource(held, directory, key, state, not (is_encrypted or order.include_secrets))
         backup = Backup(
             source, SystemClock().now(), previous=newest_summary(destination, held.id) if order.incremental else None,
             snapshot=order.snapshot, key=Key(order.key) if order.key else None, in_the_clear=order.in_the_clear,
@@ -116,11 +117,12 @@ class _FolderSource(Source):
 class _StoppedSource(_FolderSource):
     """A database in the data directory of a stopped server. Its record and values come from the cluster state there."""
 
-    def __init__(self, held: Held, directory: Path, key: Key | None, state: Store) -> None:
+    def __init__(self, held: Held, directory: Path, key: Key | None, state: Store, omits_secrets: bool) -> None:
         super().__init__(held, directory, key)
         self.name = owner_of(self.name)
         self.index_directory = server_indexes_of(directory)
         self._state = state
+        self._omits_secrets = omits_secrets
         self._tables = state.load(SMALL_TABLES).tables
         self._record = self._tables["records"].get(to_lower(self.name))
         is_retired = self._record is not None and state_of(self._record) is State.RETIRED
@@ -140,7 +142,10 @@ class _StoppedSource(_FolderSource):
             identities = {
                 name.decode(): int(last) for name, last in state.scan("identities", f"{to_lower(self.name)}/")
             }
-            record = with_subscriptions(backed_up(complete(self._record)), state.scan(TABLE, key_of(self.name, "")))
+            record = backed_up(complete(self._record))
+            if self._omits_secrets:
+                record = without_task_secrets(record)
+            record = with_subscriptions(record, state.scan(TABLE, key_of(self.name, "")))
             yield Moment(
                 snapshot, SystemClock().now(), record, identities,
                 state.scan(VALUES, f"{group}/"), state.index, self._tables["cluster_transactions"].get(group, 0),

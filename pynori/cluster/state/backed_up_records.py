@@ -18,7 +18,11 @@ from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING
 from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
 from pynori.cluster.model.strong import OWN_FIELDS
 from pynori.cluster.model.task_definitions import all_tasks, disable, json_to_edit
+from pynori.security.redaction import has_secrets, without_secrets
 
+# In the record of a backup only: for the id of each task whose secrets were left out, what it needs to run again.
+MISSING_SECRETS = "MissingSecrets"
+_STRINGS_SUFFIX = "ConnectionStrings"  # ends the name of each field of a record that has connection strings
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
     *OWN_FIELDS,
@@ -31,6 +35,27 @@ def backed_up(record: Record) -> Record:
         record = {**without_sharding(record), "DatabaseName": plain_name(record["DatabaseName"])}
     own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
     return own | {LIST_NAME: [task.stored for task in backup_tasks(record) if not task.is_server_wide]}
+
+
+def without_task_secrets(record: Record) -> Record:
+    """Return the result of `backed_up` without passwords and keys, and with the tasks that need them disabled."""
+    record = copy.deepcopy(record)
+    emptied = set()  # the names of the connection strings that have lost something
+    for field, strings in record.items():
+        if field.endswith(_STRINGS_SUFFIX) and isinstance(strings, dict):
+            for name in [name for name in strings if has_secrets(strings[name])]:
+                strings[name] = without_secrets(strings[name])
+                emptied.add(name)
+    needs = {}
+    for task in all_tasks(record):
+        if task.connection_string_name in emptied:
+            needs[str(task.id)] = f"the connection string '{task.connection_string_name}'"
+            disable(task)
+    for backup in backup_tasks(record):
+        if has_secrets(backup.stored):
+            json_to_edit(backup).update(without_secrets(backup.stored), Disabled=True)
+            needs[str(backup.id)] = "the keys in its definition"
+    return record | {MISSING_SECRETS: needs} if needs else record
 
 
 def with_subscriptions(record: Record, stored: Iterable[tuple[bytes, bytes]]) -> Record:

@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 
 import pynori
-from pynori.http.core.secrets import without_secrets
 from pynori.runtime.net.address import without_users
 from pynori.runtime.time.clock import wire_time
+from pynori.security.redaction import without_secrets
 from pynori.server.monitor.reports import Question, Report
 from pynori.server.server import Server
 

@@ -31,7 +31,7 @@ from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import OWN_ID_TAGS, Record, check_name, group_id
-from pynori.cluster.state.backed_up_records import fill_reservation, reservation
+from pynori.cluster.state.backed_up_records import MISSING_SECRETS, fill_reservation, reservation
 from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_time
@@ -77,6 +77,7 @@ class Restore:
         self._loop = asyncio.get_running_loop()
         self._progress_reported_ms = 0.0
         self._tasks: list[RestoredTask] = []
+        self._left_out: list[str] = []  # what the order asks for, and the backup does not allow
         self._origin = Origin()
 
     async def run(self, files: list[BackupFile]) -> None:
@@ -94,6 +95,8 @@ class Restore:
             log.info("restore", f"restored {self._name} from {self._order.backups}", db=self._name)
             for task in self._tasks:
                 (log.warn if task.paused else log.info)("restore", str(task), db=self._name)
+            if self._left_out:
+                result |= {"LeftOut": [*result.get("LeftOut", ()), *self._left_out]}
             result = await self._add_copies(result)
             messages = [*result.get("Messages", ()), *map(str, self._tasks)]
             self._operation.complete(result | {"Messages": messages, "Tasks": msgspec.to_builtins(self._tasks)})
@@ -252,6 +255,7 @@ class Restore:
         the record. `original` and `origin` identify the database that was backed up.
         """
         order = self._order
+        missing_secrets = restored.pop(MISSING_SECRETS, {})
         with_tasks = self._state.records.shared(self._record_name) | restored
         if order.disable_tasks or order.start_tasks:
             self._tasks = [restored_task for restored_task, _ in tasks_in(with_tasks)]
@@ -263,6 +267,11 @@ class Restore:
                 task.paused = "the restore was asked to disable tasks"
         else:
             paused = {task.task_id for task in self._tasks if task.paused}
+        for task in self._tasks:
+            if needed := missing_secrets.get(str(task.task_id)):
+                task.paused = f"the backup has no passwords or keys. Store {needed} again, and then enable the task"
+                if order.start_tasks:
+                    self._left_out.append(f"the start of the task '{task.name}', which needs {needed}")
 
         stamp = {RESTORED_AT: wire_time(self._server.clock.now()), RESTORED_FROM: origin.group}
 

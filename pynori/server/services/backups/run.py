@@ -214,6 +214,7 @@ def delivery_of(
     else:
         source = source_of(opened, node.state, node.clock)
     source.omitted_fields = omitted_fields
+    source.omits_secrets = configuration.omits_secrets(is_database_encrypted=source.key is not None)
     return (ShardedDelivery if is_sharded else Delivery)(source, configuration, mark, node.clock)
 
 

@@ -23,7 +23,7 @@ from pynori.cluster.model.compare_exchange import VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
+from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.errors import Overloaded
 from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.server.databases.open_database import OpenDatabase
@@ -59,6 +59,7 @@ class ServedSource(Source):
         )
         self.check: Check = go_on  # Called while `moment` waits. It raises to cancel the wait.
         self.omitted_fields: Collection[str] = ()  # of the record
+        self.omits_secrets = False
         self._opened = opened
         self._state = state
         self._clock = clock
@@ -117,6 +118,8 @@ class ServedSource(Source):
         tags = dict.fromkeys((state.node_tag, *topology.members))
         own_urls = tuple(filter(None, map(urls.get, tags)))
         kept = {field: value for field, value in backed_up(record).items() if field not in self.omitted_fields}
+        if self.omits_secrets:
+            kept = without_task_secrets(kept)
         return Moment(
             stack.enter_context(closing(self.snapshot())),
             self._clock.now(),

@@ -31,7 +31,7 @@ async def stream_backup(
         raise Unavailable(f"a copy from node {node.state.node_tag} may be incomplete, because {doubt}")
     loop = asyncio.get_running_loop()
     frames: asyncio.Queue[bytes] = asyncio.Queue(_FRAMES_WAITING_MAX)
-    configuration = Configuration("Backup", {}, "UseProvidedKey" if key else "", key, False, ())
+    configuration = Configuration("Backup", {}, "UseProvidedKey" if key else "", key, False, (), includes_secrets=True)
     shards = Shards(node.network, plain_name(opened.name))
     job = jobs.Job(opened.name)
     errors: list[Exception] = []

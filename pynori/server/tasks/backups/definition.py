@@ -62,6 +62,12 @@ class Configuration:
     has_indexes: bool  # Whether a full backup includes the files of the indexes.
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
     restored: Restored | None = None
+    includes_secrets: bool = False  # Whether an unencrypted file has the passwords and keys of tasks.
+
+    def omits_secrets(self, is_database_encrypted: bool) -> bool:
+        """Return whether the passwords and keys of tasks are left out, because the file would reveal them unasked."""
+        is_encrypted = self.key is not None or (is_database_encrypted and self.encryption != "None")
+        return not (is_encrypted or self.includes_secrets)
 
     def place(self, kind: str) -> str:
         """Return a string that identifies a destination's location, so that a change of it can be noticed."""
@@ -106,7 +112,8 @@ def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True
         Restored(restored_at, str(given.get(RESTORED_FROM)), bool(given.get("Disabled"))) if restored_at else None
     )
     notes = tuple(_notes(given, snapshot))
-    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored)
+    includes_secrets = bool(given.get("IncludeSecrets"))
+    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored, includes_secrets)
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
@@ -179,7 +186,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
 def _with_defaults(configuration: Mapping[str, Any]) -> dict[str, Any]:
     """Return a configuration with the types of its settings checked, and their missing fields filled in."""
     completed = {
-        **configuration,
+        **typed(dict(configuration), IncludeSecrets=SWITCH),
         "BackupType": _enum_name(configuration, "BackupType", ("Backup", "Snapshot")) or "Backup",
     }
     for kind, fields in _DESTINATIONS.items():
