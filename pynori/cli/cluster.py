@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from pynori.cli import maintenance, reform
+from pynori.cli import exit_codes, maintenance, reform
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of
 from pynori.cli.server import URL, server_at
-from pynori.cli.terminal import say, show
+from pynori.cli.terminal import end, say, show
 from pynori.client.http import RequestFailed, with_query
 from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
@@ -187,7 +187,7 @@ def resume_voting(url: str, dry_run: bool) -> None:
 
     Such a node votes again by itself when the other members are back. Use this only if one is lost for good: changes
     that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
-    other nodes first: the shards continue with the keys that those have.
+    other nodes first: the shards continue with the keys that those have. Exits with 8 if shards may have lost writes.
     """
     with server_at(url) as client:
         if dry_run:
@@ -200,7 +200,7 @@ def resume_voting(url: str, dry_run: bool) -> None:
         outcome = client.call("POST", "/admin/cluster/resume-voting")
     say("the node votes again" if outcome["WasAbstaining"] else "the node was already voting")
     if "Warning" in outcome:
-        say(f"warning: {outcome['Warning']}")
+        end(exit_codes.PARTLY_DONE, outcome["Warning"])
 
 
 @command.command("resume-tasks")

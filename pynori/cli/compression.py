@@ -30,7 +30,7 @@ def command() -> None:
 @with_tls
 def show_setting(database: str, as_json: bool) -> None:
     """Print which collections are compressed."""
-    with database_at(database) as db:
+    with database_at(database, only_reads=True) as db:
         compressed = db.compression()
     names = compressed if isinstance(compressed, list) else []
     if as_json:

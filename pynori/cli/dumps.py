@@ -83,12 +83,12 @@ def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) ->
 
 
 @contextmanager
-def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFolder]:
+def folder_at(given: Mapping[str, Any], create: bool = False, only_reads: bool = False) -> Iterator[OpenFolder]:
     """Open the folder that the options name. An error in doing so ends the program."""
     from pynori.embed.dumps import opened_folder
 
     with ending_on_errors(), ExitStack() as stack:
-        with requiring_whole_database():
+        with requiring_whole_database(only_reads):
             folder = stack.enter_context(opened_folder(given["folder"], create, key_of(given["folder"])))
         yield folder
 

@@ -128,7 +128,7 @@ def command(
 
 def _open_source(stack: ExitStack, database: str | None, url: str, is_dump: bool, given: dict[str, Any]) -> Source:
     if database is None:
-        return stack.enter_context(dumps.folder_at(given))
+        return stack.enter_context(dumps.folder_at(given, only_reads=True))
     timeout_ms = limits.DUMP_ANSWER_WAIT_MS if is_dump else limits.CLIENT_TIMEOUT_MS
     return _Served(stack.enter_context(server_at(node_with(url, database), timeout_ms)), database)
 

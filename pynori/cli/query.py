@@ -66,7 +66,7 @@ def command(
         raise click.UsageError("only one of --json, --csv and --parquet can be used")
     parameters = parameters_of(given)
     place = words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}"
-    with database_at(place) as opened:
+    with database_at(place, only_reads=True) as opened:
         key = output_key(parquet is not None and is_encrypted_at(place, opened))
         if key is not None and parquet is None:
             raise click.UsageError("--output-key-file applies only to --parquet")

@@ -36,7 +36,7 @@ def command() -> None:
 @with_tls
 def list_all(database: str, as_json: bool) -> None:
     """List the collections that have a schema."""
-    with database_at(database) as db:
+    with database_at(database, only_reads=True) as db:
         definitions = stored_definitions(db.backend.operations)
     states = {
         name: "disabled" if definition.get("Disabled") else "enforced" for name, definition in definitions.items()
@@ -53,7 +53,7 @@ def list_all(database: str, as_json: bool) -> None:
 @with_tls
 def show_one(database: str, collection: str) -> None:
     """Print the schema of a collection."""
-    with database_at(database) as db:
+    with database_at(database, only_reads=True) as db:
         text = stored_text(db.backend.operations, collection)
     if text is None:
         end(exit_codes.NOT_FOUND, f"collection '{collection}' has no schema")
@@ -116,7 +116,7 @@ def check(
 ) -> None:
     """List the stored documents that do not fit the collection's schema, or the one in FILE. Exit with 7 if any."""
     text = None if file is None else _read(file)
-    with database_at(database) as db:
+    with database_at(database, only_reads=True) as db:
         report = db.collection(collection).check_schema(text, errors_max=errors, limit=limit, start_etag=start_etag)
         is_known = report.checked_count or start_etag or stored_text(db.backend.operations, collection) is not None
     if not is_known:

@@ -46,7 +46,7 @@ def command() -> None:
 @with_tls
 def list_all(database: str, as_json: bool) -> None:
     """Show each subscription with its lag, last acknowledgement, workers and held tombstones."""
-    with database_at(database) as db:
+    with database_at(database, only_reads=True) as db:
         states = db.subscriptions()
     if as_json:
         print_json(subscriptions=[msgspec.structs.asdict(each) for each in states])

@@ -5,8 +5,11 @@ from pathlib import Path
 import pytest
 
 import pynori
+from pynori import limits
 from pynori.cli import exit_codes
+from pynori.client.http import HttpClient, RequestFailed
 from tests.backup.test_commands import run
+from tests.sharding.databases import running_cluster
 from tests.system.official.conftest import server_url as server_url
 
 
@@ -66,3 +69,79 @@ def test_a_second_schedule_replaces_no_destination_unasked(url: str, is_server_w
     run("backup", "schedule", database, "second", *options, "--replace")
     run("backup", "schedule", database, "second", *options)
     run("backup", "unschedule", database)
+
+
+def test_a_second_snapshot_schedule_replaces_nothing_unasked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, second = str(tmp_path / "first"), str(tmp_path / "second")
+    yearly = ("--at", "0 0 1 1 *")
+    with running_cluster(tmp_path, 1, "--rpc-addr", "127.0.0.1:0") as cluster:
+        monkeypatch.setenv("PYNORI_URL", cluster.nodes[0].url)
+        run("shard", "schedule", first, *yearly)
+        assert "--replace" in run("shard", "schedule", second, *yearly, code=exit_codes.CONFLICT).stderr
+        assert first in run("shard", "schedules", "--json").stdout
+        run("shard", "schedule", second, *yearly, "--replace")
+        listed = run("shard", "schedules", "--json").stdout
+        assert second in listed and first not in listed
+
+
+def test_a_schedule_refuses_credentials_that_expire(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
+        monkeypatch.setenv(name, "temporary")
+    monkeypatch.setenv("AWS_ENDPOINT_URL", url.rpartition("/")[0])
+    refusal = run("backup", "schedule", url, "s3://backups/shop", code=exit_codes.WRONG_USAGE)
+    assert "AWS_SESSION_TOKEN" in refusal.stderr
+    assert "no backup task" in run("backup", "status", url).stdout
+
+
+def test_a_database_with_fewer_copies_than_asked_for_is_not_a_success(url: str) -> None:
+    created = run("database", "create", "Few", "--replication-factor", 3, code=exit_codes.PARTLY_DONE)
+    assert "fewer than 3 copies" in created.stderr
+    run("database", "create", "Any")
+    for name in ("Few", "Any"):
+        run("database", "delete", name, "--yes")
+
+
+def test_a_compaction_keeps_tombstones_unless_it_is_asked_to_purge(tmp_path: Path) -> None:
+    count = limits.COMPACT_TOMBSTONES_KEPT + 50
+    with pynori.open(tmp_path / "db") as db:
+        rows = db.collection("Rows")
+        rows.put_many({"n": number} for number in range(count))
+        position = db.watch().position
+        rows.where().delete()
+    run("compact", tmp_path / "db")
+    with pynori.open(tmp_path / "db") as db:
+        assert len(list(db.watch(since=position, timeout=0))) == count
+    assert "Purged 50 tombstones" in run("compact", tmp_path / "db", "--purge-tombstones").stderr
+
+
+def test_the_folder_of_a_strong_member_is_read_with_a_doubt_and_never_written(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
+        served = cluster.create()
+        served.store({"things/1": {}})
+        folder = cluster.nodes[0].directory / "Databases" / served.name
+    (schema := tmp_path / "schema.json").write_text("{}")
+    (rows := tmp_path / "rows.jsonl").write_text('{"n": 1}')
+    before = run("export", "--folder", folder, code=exit_codes.PARTLY_DONE)
+    assert "things/1" in before.stdout and "member of a strong database" in before.stderr
+    for words in (
+        ("import", rows, "--folder", folder, "--collection", "Rows"),
+        ("schema", "set", folder, "Things", schema),
+        ("compression", "enable", folder),
+    ):
+        assert "Nothing was changed" in run(*words, code=exit_codes.FAILED).stderr
+    assert run("export", "--folder", folder, code=exit_codes.PARTLY_DONE).stdout == before.stdout
+    assert "Things" not in run("schema", "list", folder, code=exit_codes.PARTLY_DONE).stdout
+
+
+@pytest.mark.parametrize("shard_count", [0, 3])
+def test_the_server_exports_no_unknown_collection(tmp_path: Path, shard_count: int) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        served = cluster.create(shard_count)
+        with pynori.open(f"{served.url}/{served.name}") as db, HttpClient(served.url) as client:
+            db.collection("Orders").put({}, id="orders/1")
+            db.delete(db.collection("Emptied").put({}, id="emptied/1"))
+            path = f"/databases/{served.name}/export?collection="
+            assert b"orders/1" in client.request("GET", f"{path}orders")
+            assert client.request("GET", f"{path}Emptied") == b""
+            with pytest.raises(RequestFailed, match="no collection 'Order'"):
+                client.request("GET", f"{path}Order")

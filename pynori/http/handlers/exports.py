@@ -5,7 +5,7 @@ Those other lines hold attachments, counters, time series and revisions.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import closing
 
 from pynori_core.base import EngineError
@@ -29,6 +29,9 @@ def get(request: Request) -> StreamResponse:
     """Return a snapshot of the documents as JSON lines, then their attachments, counters, time series and revisions."""
     opened = request.open_database()
     collection = collection_of(request)
+    if collection:
+        with closing(opened.database.snapshot()) as present:
+            require_collection(request, [name for name, *_ in present.collections()])
     is_configured = keeps_revisions(opened)
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
@@ -52,6 +55,12 @@ def collection_of(request: Request) -> str:
     if len(collection.encode()) > ID_SIZE_BYTES_MAX:
         raise InvalidArgument(f"a collection name must have at most {ID_SIZE_BYTES_MAX} bytes")
     return collection
+
+
+def require_collection(request: Request, names: Iterable[str]) -> None:
+    """Raise InvalidArgument unless an export's collection is among `names`, which include the emptied ones."""
+    if collection_of(request) not in map(lower, names):
+        raise InvalidArgument(f"there is no collection '{request.text('collection')}', so nothing was exported")
 
 
 def keeps_revisions(opened: OpenDatabase) -> bool:

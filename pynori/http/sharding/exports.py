@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.documents.export.writing import exported_lines
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse
 from pynori.http.core.stream import read_ahead
-from pynori.http.handlers.exports import collection_of, keeps_revisions
+from pynori.http.handlers.exports import collection_of, keeps_revisions, require_collection
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.server.databases.open_database import OpenDatabase
@@ -38,6 +38,10 @@ Page = list[tuple[bytes, bytes]]  # the key and the JSON of some documents
 
 async def export(orchestrator: Orchestrator) -> Response | StreamResponse:
     request = orchestrator.request
+    if collection_of(request):
+        asked = {"path": "/collections/stats", "query": "includeEmpty=true"}
+        parts = await together(orchestrator.json(shard, **asked) for shard in orchestrator.map.all_shards())
+        require_collection(request, [name for part in parts for name in part["Collections"]])
     streams = await open_exports(request.server, orchestrator.map.name, CALL, collection_of(request))
     return await read_ahead(StreamResponse(_joined(streams), JSON_LINES), 0)  # so that it closes the streams
 
