@@ -32,8 +32,9 @@ from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
 
 MAGIC: Final = b"PYNORI-BACKUP\n\0"
-VERSION: Final = 1
-SHARDED_VERSION: Final = 2  # of manifests and parts, which a reader of version 1 would take for whole databases
+VERSION: Final = 3
+SHARDED_VERSION: Final = 4  # of manifests and parts
+_VERSIONS: Final = range(1, SHARDED_VERSION + 1)  # All have the same layout.
 _START_SIZE_BYTES: Final = len(MAGIC) + 1
 _HEAD: Final = struct.Struct("<BIQ")  # of a piece: type, size, checksum
 _TAIL: Final = struct.Struct("<IQ")  # size and checksum of the summary
@@ -121,7 +122,7 @@ def mark_of(key: Key | None) -> str:
 class FileWriter:
     """Writes one file into `sink`."""
 
-    def __init__(self, sink: Callable[[bytes], object], key: Key | None, version: int = VERSION) -> None:
+    def __init__(self, sink: Callable[[bytes], object], key: Key | None, version: int) -> None:
         sink(MAGIC + bytes([version]))
         self._version = version
         self._sink = sink
@@ -159,8 +160,8 @@ class PieceReader:
         file.seek(max(0, end - size_bytes))
         fits = size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX)
         self.summary_text = self._take(file, size_bytes) if fits else b""
-        self._version = SHARDED_VERSION if xxh3_64_of(self.summary_text, SHARDED_VERSION) == checksum else VERSION
-        if xxh3_64_of(self.summary_text, self._version) != checksum:
+        self._version = next((seed for seed in _VERSIONS if xxh3_64_of(self.summary_text, seed) == checksum), None)
+        if self._version is None:
             self._read_version()
             raise Corrupt(f"{name} is truncated or damaged at its end")
         self._body_size_bytes = end - size_bytes - _START_SIZE_BYTES
@@ -170,7 +171,7 @@ class PieceReader:
         start = self._take(self._file, _START_SIZE_BYTES)
         if not start.startswith(MAGIC):
             raise Corrupt(f"{self._name} is not a Pynori backup")
-        if start[-1] not in (VERSION, SHARDED_VERSION):
+        if start[-1] not in _VERSIONS:
             raise StorageFailed(
                 f"{self._name} has format {start[-1]}; this version of Pynori reads formats up to {SHARDED_VERSION}"
             )

@@ -73,7 +73,6 @@ from pynori.server.strong import copies as strong_copies
 from pynori.server.strong import surroundings as strong_surroundings
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
-from pynori.server.strong.downgrades import guard_against_downgrade
 from pynori.server.strong.names import ReservedNames
 from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.strong.service import StrongService
@@ -299,8 +298,6 @@ class Server:
         key = None if ring is None else ring.system
         self.strong = StrongService(self.state, self.settings, self.clock, self.rand, folder, key)
         self.databases.register_strong_node(self.strong)
-        if self.data_directory is not None:
-            guard_against_downgrade(self.state, self.data_directory)
         self.conversions = Conversions(self.databases, self.state, self.sharding.network, self.sharding.calls)
         self.consistency = ConsistencyStatus(
             self.databases, self.state, self.strong, self.sharding.network, self.sharding.calls, self.clock

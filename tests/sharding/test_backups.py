@@ -22,7 +22,7 @@ from tests.sharding.databases import Db, Refused, put, running_cluster
 from tests.sharding.transfers import ACCOUNTS, BALANCE, Transfers
 from tests.waiting import wait_until
 
-GOLDEN = Path(__file__).parents[1] / "compat" / "backups" / str(SHARDED_VERSION)
+GOLDEN = Path(__file__).parents[1] / "compat" / "backups"
 ENCRYPTION = {"Key": Key(bytes(range(32))).text()}
 YEARLY = "0 0 1 1 *"
 
@@ -301,10 +301,12 @@ def test_the_commands_back_up_and_restore(db, tmp_path):
     db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [copy.name], "HardDelete": True})
 
 
-def test_the_golden_chain_restores(plain):
-    (file,) = GOLDEN.glob("*/*incremental-backup")
+@pytest.mark.parametrize("version", [2, SHARDED_VERSION])
+def test_the_golden_chain_restores(plain, version):
+    folder = GOLDEN / str(version)
+    (file,) = folder.glob("*/*incremental-backup")
     with restored(plain, file) as copy:
-        assert hashlib.sha256(exported(copy)).hexdigest() == (GOLDEN / "export.sha256").read_text()
+        assert hashlib.sha256(exported(copy)).hexdigest() == (folder / "export.sha256").read_text()
         check_content(copy)
 
 
@@ -319,4 +321,4 @@ def make_golden_chain(folder):
 
 
 if __name__ == "__main__":
-    make_golden_chain(GOLDEN)
+    make_golden_chain(GOLDEN / str(SHARDED_VERSION))

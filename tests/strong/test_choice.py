@@ -37,11 +37,8 @@ def test_another_value_is_refused(cluster, settings):
 
 def test_the_setting_of_the_server_is_the_default_of_new_databases(tmp_path):
     with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
-        format_file = cluster.nodes[0].directory / "PYNORI"
         assert "StrongSequence" not in record_of(cluster.create(Settings={SETTING: "eventual"}))
-        assert format_file.read_text().startswith("format 1\n")
         assert "StrongSequence" in record_of(cluster.create())
-        assert format_file.read_text().startswith("format 2\n"), "version 0.3.0 would start on these files"
         assert record_of(cluster.create(2))["Settings"] == STRONG
 
 

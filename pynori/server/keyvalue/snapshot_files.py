@@ -30,6 +30,7 @@ FORMAT: Final = 2  # the latest. A file without namespaces has format 1, which o
 ALL: Final = "all"
 _NAME: Final = re.compile(rf"[-0-9]+\.(all|shard-[0-9]+)(?:\.(task-[-0-9a-f]+))?{re.escape(SUFFIX)}")
 _PART: Final = struct.Struct("<II")  # shard, try
+_FILE_VERSION: Final = 1  # of the layout that it shares with backups. The summary has the version of the content.
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,7 +99,7 @@ class Writer:
             self.size_bytes += len(data)
             file.write(data)
 
-        self._file = FileWriter(write, self._key)
+        self._file = FileWriter(write, self._key, _FILE_VERSION)
 
     def add(self, shard: int, attempt: int, part: bytes) -> None:
         assert self._file is not None

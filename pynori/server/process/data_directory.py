@@ -22,8 +22,7 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system.host import sync_file
 
-FORMAT = 1
-STRONG_FORMAT = 2  # the same, in a cluster that has had a strong database. Versions before 0.4.0 refuse it.
+FORMAT = 3  # `cluster/TABLES.md` lists the formats. An earlier one is raised to this when a server starts.
 SYSTEM = "System"
 SHARDS = "Shards"
 STRONG_LOGS = "StrongLogs"
@@ -74,12 +73,6 @@ class DataDirectory:
     def imports(self) -> Path:
         return self.path / "Imports"
 
-    def mark_strong_format(self) -> None:
-        """Raise the format to STRONG_FORMAT. Only one byte changes, which is atomic and needs no free space."""
-        with (self.path / "PYNORI").open("r+b", buffering=0) as file:
-            file.write(f"format {STRONG_FORMAT}".encode())
-            sync_file(file.fileno())
-
     def write_run_file(self, content: dict[str, Any]) -> None:
         """Write `run.json`, by which tools find the running server."""
         temporary = self.path / "run.json.new"
@@ -113,7 +106,7 @@ def _refuse_ravendb(path: Path) -> None:
 
 
 def _check_format(path: Path) -> None:
-    """Raise CannotStart if the directory has another format. A new one gets its file `PYNORI`."""
+    """Raise CannotStart if the directory has an unknown format. Otherwise give it this one, in its file `PYNORI`."""
     format_file = path / "PYNORI"
     if not filesystem.exists(format_file):
         temporary = path / "PYNORI.new"
@@ -127,8 +120,12 @@ def _check_format(path: Path) -> None:
     first_line = "nothing"
     with contextlib.suppress(IndexError):
         first_line = format_file.read_text(errors="replace").splitlines()[0]
-    if first_line not in (f"format {FORMAT}", f"format {STRONG_FORMAT}"):
+    if first_line not in [f"format {number}" for number in range(1, FORMAT + 1)]:
         raise CannotStart(
-            f"data directory {path} has '{first_line}', but this version of pynori reads 'format {FORMAT}' "
-            f"and 'format {STRONG_FORMAT}'"
+            f"data directory {path} has '{first_line}', but this version of pynori reads formats up to {FORMAT}"
         )
+    if first_line != f"format {FORMAT}":
+        # Only one byte changes, which is atomic and needs no free space.
+        with format_file.open("r+b", buffering=0) as raw:
+            raw.write(f"format {FORMAT}".encode())
+            sync_file(raw.fileno())
