@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori.kv
+from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.cluster.model.keyvalue_terms import SHORT_GAP, term_after
@@ -178,7 +179,8 @@ def test_a_loss_that_the_cluster_cannot_record_is_reported(tmp_path):
         move_shards_away(a)
         await cluster.start(a)
         await until(a.kv.shards_in_doubt)
-        assert "must read their keys again" in (await a.ask("POST", "/admin/cluster/resume-voting"))["Warning"]
+        result = await asyncio.to_thread(CliRunner().invoke, cli, ["cluster", "resume-voting", "--url", a.url])
+        assert result.exit_code == exit_codes.PARTLY_DONE and "must read their keys again" in result.stderr
 
     run(tmp_path, steps)
 
