@@ -179,8 +179,8 @@ def test_a_loss_that_the_cluster_cannot_record_is_reported(tmp_path):
         move_shards_away(a)
         await cluster.start(a)
         await until(a.kv.shards_in_doubt)
-        result = await asyncio.to_thread(CliRunner().invoke, cli, ["cluster", "resume-voting", "--url", a.url])
-        assert result.exit_code == exit_codes.PARTLY_DONE and "must read their keys again" in result.stderr
+        said = await command(a, "cluster", "resume-voting", code=exit_codes.PARTLY_DONE)
+        assert "must read their keys again" in said
 
     run(tmp_path, steps)
 
