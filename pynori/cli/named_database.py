@@ -33,13 +33,21 @@ CODES = {
 
 
 @contextmanager
-def database_at(place: str, only_reads: bool = False) -> Iterator[pynori.Database]:
+def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = False) -> Iterator[pynori.Database]:
     """Open a database that exists. `requiring_whole_database` says which folders are refused."""
     require_owner(Path(place))
     with ending_on_errors():
         key = key_of(Path(place))
         with requiring_whole_database(only_reads):
-            opened = pynori.open(place, create=False, cache="none", topology_cache=False, key=key, **tls_keywords())
+            opened = pynori.open(
+                place,
+                create=False,
+                cache="none",
+                topology_cache=False,
+                key=key,
+                allow_partial=allow_partial,
+                **tls_keywords(),
+            )
         with opened:
             yield opened
 

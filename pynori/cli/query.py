@@ -47,11 +47,14 @@ from pynori.text.filters import lower
 @click.option(
     "--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write a Parquet file (needs pyarrow)."
 )
+@click.option(
+    "--allow-partial", is_flag=True, help="Leave out documents that are in conflict, or that a static index lacks."
+)
 @with_keys
 @with_protection
 def command(
     words: tuple[str, ...], database: str | None, url: str, given: tuple[str, ...], as_json: bool, as_csv: bool,
-    parquet: Path | None,
+    parquet: Path | None, allow_partial: bool,
 ) -> None:  # fmt: skip
     """Run an RQL query. A folder may be open in other programs.
 
@@ -66,7 +69,7 @@ def command(
         raise click.UsageError("only one of --json, --csv and --parquet can be used")
     parameters = parameters_of(given)
     place = words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}"
-    with database_at(place, only_reads=True) as opened:
+    with database_at(place, only_reads=True, allow_partial=allow_partial) as opened:
         key = output_key(parquet is not None and is_encrypted_at(place, opened))
         if key is not None and parquet is None:
             raise click.UsageError("--output-key-file applies only to --parquet")
