@@ -10,13 +10,12 @@ from pynori.cli import consistency, exit_codes, maintenance, sharding
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, default_replication_factor, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
 from pynori.cluster.model import strong
 from pynori.letters import to_lower
-from pynori.limits import NEW_DATABASE_COPIES
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.sharding.shard_names import describe_group, split_name
 
@@ -118,8 +117,7 @@ def create(
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         if replication_factor is None:
-            member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
-            replication_factor = len(nodes) or max(1, min(member_count, NEW_DATABASE_COPIES))
+            replication_factor = len(nodes) or default_replication_factor(client)
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]

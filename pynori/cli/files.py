@@ -20,6 +20,7 @@ from pynori.errors import PynoriError
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import PUT_ASIDE
 
+_WRITE_SIZE_BYTES = 65_536  # of the lines that are written at once
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 
 
@@ -79,10 +80,21 @@ def using(path: Path) -> Iterator[None]:
 
 
 def write_lines(file: BinaryIO, lines: Iterable[bytes]) -> int:
-    """Write lines, and return their number."""
+    """Write JSON lines, and return their number.
+
+    Until the last line, the output always ends with the opening brace of the next one. An output that was interrupted
+    is therefore not valid JSON, and no reader takes it for a whole one.
+    """
     count = 0
+    pending = bytearray()
     for line in lines:
-        file.write(line + b"\n")
+        pending += line[:1]
+        if not count or len(pending) >= _WRITE_SIZE_BYTES:
+            file.write(pending)
+            file.flush()
+            pending.clear()
+        pending += line[1:] + b"\n"
         count += 1
+    file.write(pending)
     file.flush()
     return count

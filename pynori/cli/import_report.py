@@ -109,7 +109,7 @@ class Report:
             self.note(line)
         if counts.rejected:
             self.note(f"All rejected rows are in {self._rejected_path}")
-            say("Fix them there and import that file, or fix them in the original and run the same command again.")
+            say("Either fix them there and import that file, or fix the original and run the same command again.")
 
 
 class ProgressLines:

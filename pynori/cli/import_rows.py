@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
-from pynori.cli.server import URL, node_with, server_at
+from pynori.cli.server import URL, default_replication_factor, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
@@ -35,6 +35,7 @@ from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.other_kinds import is_dump
 from pynori.importer.preview import preview
 from pynori.importer.reader import Reader, open_reader
+from pynori.importer.rejected import SUFFIX as REJECTED_SUFFIX
 from pynori.importer.resume import Place, State, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
@@ -249,7 +250,8 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
     with server_at(url, timeout_ms) as client:
         try:
             if create:
-                client.call("PUT", "/admin/databases?replicationFactor=1", {"DatabaseName": database})
+                path = f"/admin/databases?replicationFactor={default_replication_factor(client)}"
+                client.call("PUT", path, {"DatabaseName": database})
         except RequestFailed as error:
             if error.status != 409:
                 raise
@@ -290,7 +292,7 @@ class ImportRun:
         """Import the rows that are not done yet. `key` encrypts the file of rejected rows."""
         place = replace(self._place(reader), cover=cover)
         self._may_lack_digits = isinstance(reader, SqlReader) and reader.may_lack_digits
-        with self._report.watching(reader, place.path(".rejected.jsonl"), key):
+        with self._report.watching(reader, place.path(REJECTED_SUFFIX), key):
             run_import(reader, self._target, place, self._report, self._report.counts)
 
     def report(self) -> None:

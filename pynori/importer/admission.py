@@ -1,8 +1,9 @@
 """Decides what an import may write. It turns rows into the steps of a plan, and writes nothing itself.
 
-A row's document is admitted if its id is free, if the stored document is equal, or if this import has stored that
-document and nobody has changed it. `--replace` and `--merge` admit other documents too. Anything else is an *obstacle*,
-and one obstacle stops the whole import. Each step records the version that was seen, and its write fails on any other.
+A row's document is admitted if its id is free, or if the stored document is equal. Only `--replace` and `--merge`
+change a document whose id comes from the file. A document whose id the import has generated for the very same row is
+rewritten if nobody has changed it, because its column may have another type now. Anything else is an *obstacle*, and
+one obstacle stops the whole import. Each step records the version that was seen, and its write fails on any other.
 """
 
 from __future__ import annotations
@@ -50,6 +51,10 @@ class Obstacle(Enum):
         "{rows} would overwrite an attachment, a counter or a time series that differs, such as one of {example}. "
         "Use --replace or --merge."
     )
+    MENDED = (
+        "{rows} without an id may be stored already, such as {example}, because the rejected rows of this file were "
+        "imported. Continue with the file of rejected rows. If this is another file, use --start-over."
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +65,7 @@ class EarlierRuns:
     receipts: Receipts
     confirmed_count: int = 0  # the first rows, which need not be sent again
     count_without_ledger: int = 0  # the first rows, whose ids the ledger lacks
+    is_mended: bool = False  # whether rows without ids were stored from the file of its rejected rows
 
 
 class Admission:
@@ -91,7 +97,7 @@ class Admission:
             unique = [step for step, is_taken in zip(named, is_repeated, strict=True) if not is_taken]
             for step, stored in zip(unique, self._target.stored([step.id for step in unique]), strict=True):
                 if stored is not None:
-                    self._compare(step, stored)
+                    self._compare(step, rows[step.index - steps[0].index], stored)
             self._compare_extensions(self._target, [step for step in steps if step.extension and not step.reason])
         return steps
 
@@ -125,6 +131,8 @@ class Admission:
         if not step.id and index >= self._earlier.count_without_ledger:
             step.mark = fingerprint(row)
             step.id = self._earlier.ledger.claim(step.mark)
+            if self._earlier.is_mended and not step.id:
+                self._note(Obstacle.MENDED, step, excerpt(step.source.decode(errors="replace")))
         return step
 
     def _refuse_repeated(self, step: Step, row: Row) -> None:
@@ -136,7 +144,7 @@ class Admission:
         else:
             self._note(Obstacle.REPEATED, step, excerpt(step.id))
 
-    def _compare(self, step: Step, stored: Stored) -> None:
+    def _compare(self, step: Step, row: Row, stored: Stored) -> None:
         """Decide what becomes of a document whose id is taken."""
         options = self._options
         is_chosen = options.replace or options.merge
@@ -155,20 +163,22 @@ class Admission:
                 self._note(Obstacle.CONFLICT, step, excerpt(step.id))
         else:
             step.expected = stored.change_vector
-            self._compare_contents(step, stored.json)
+            self._compare_contents(step, row, stored.json)
 
-    def _compare_contents(self, step: Step, stored: bytes) -> None:
+    def _compare_contents(self, step: Step, row: Row, stored: bytes) -> None:
         options, receipts = self._options, self._earlier.receipts
         is_chosen = options.replace or options.merge
         if options.merge:
-            step.body = merged(stored, step.body)
+            step.unmerged_digest = content_digest(step.body)
+            step.body = merged(stored, step.body, row.blank_names)
         if is_same_document(stored, step.body):
             step.is_done = is_archived(stored) or not is_archived(step.body)
         elif not is_chosen and receipts.has_stored(step.id, content_digest(step.body)):
             step.is_done = True  # The row is imported, and its document was edited afterwards.
         else:
             self.replacing_count += 1
-            if not is_chosen and not receipts.has_sent(step.id, content_digest(stored)):
+            is_generated = bool(step.mark) and receipts.has_sent(step.id, content_digest(stored))
+            if not is_chosen and not is_generated:
                 self._note(Obstacle.DIFFERENT, step, excerpt(step.id))
 
     def _compare_extensions(self, target: Target, steps: list[Step]) -> None:

@@ -6,6 +6,7 @@ spaces, the spelling of a number and the case of the collection's name are not p
 
 from __future__ import annotations
 
+from collections.abc import Container
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from typing import Any
 
@@ -74,11 +75,13 @@ def _collection_key(name: Any) -> str:
     return lower(name) if name and isinstance(name, str) else _NO_COLLECTION
 
 
-def merged(stored: bytes, new: bytes) -> bytes:
+def merged(stored: bytes, new: bytes, ignored_names: Container[str] = ()) -> bytes:
     """Return the stored value with the members of the new one, also in nested objects. Numbers keep their digits."""
     if not (stored.lstrip().startswith(b"{") and new.lstrip().startswith(b"{")):
         return new
     members = _decode_members(stored)
     for name, value in _decode_members(new).items():
+        if name in ignored_names:
+            continue
         members[name] = msgspec.Raw(merged(bytes(members[name]), bytes(value))) if name in members else value
     return msgspec.json.encode(members)

@@ -42,6 +42,7 @@ class ImportOptions:
     nulls: tuple[str, ...] = ()
     rows_at: str | None = None
     plain_json: bool = False
+    allow_partial: bool = False
     start_over: bool = False
 
 
@@ -141,6 +142,8 @@ OPTIONS = (
     Option("rows-at", "rows_at", "PATH",
            "The array or object of rows within JSON, such as data.items; '*' for the file's members, '.' for none."),
     Option("plain-json", "plain_json", "", "Keep MongoDB's wrappers, such as $oid and $date, as they are.", _switch),
+    Option("allow-partial", "allow_partial", "", "Accept a query's results that are stale, or fewer than its matches.",
+           _switch),
     Option("start-over", "start_over", "", "Ignore earlier runs of this import instead of resuming.", _switch),
 )  # fmt: skip
 

@@ -38,6 +38,7 @@ class Step(msgspec.Struct, array_like=True, gc=False):
     mark: bytes = b""  # the fingerprint of a row without its own id
     expected: str | None = ""  # the change vector of the version to replace; "" for none, None for any in conflict
     is_done: bool = False  # the database has it already
+    unmerged_digest: int | None = None  # of the row's own content, if `body` is merged with a stored document
 
     @property
     def is_write(self) -> bool:

@@ -97,7 +97,7 @@ def preview(reader: Reader, target: Target | None = None, place: Place | None = 
     result.rows = documents[: limits.IMPORT_PREVIEW_ROWS]
     result.file.columns = result.file.columns or _field_types(documents)
     result.notes += admission.maker.notes()
-    result.refusal = admission.refusal() or None
+    result.refusal = reader.doubt() or admission.refusal() or None
     result.has_own_collections = admission.maker.has_own_collections
     result.rows_without_id = sum(not document.id for document in documents)
     result.rows_unchanged = sum(step.is_done for step in steps)

@@ -11,14 +11,23 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 
 from pynori import limits
 from pynori.importer.decoding import decoded
-from pynori.importer.objects.envelopes import COUCHDB, STREAM, couchdb_document, find_envelope, stream_items
+from pynori.importer.objects.envelopes import (
+    COUCHDB,
+    STREAM,
+    check_response_member,
+    couchdb_document,
+    find_envelope,
+    stream_items,
+    whole_rows,
+)
 from pynori.importer.objects.scanner import Scanner
 from pynori.importer.options import ImportOptions
 from pynori.importer.other_kinds import refuse_binary, refuse_dump, refuse_text
-from pynori.importer.rejected import holds_rejections, mended_rows
+from pynori.importer.rejected import mended_rows, origins_of
 from pynori.importer.rows import BrokenFile, Row
 from pynori.importer.source import Source
 from pynori.importer.tables.dialects import guess_dialect
@@ -41,6 +50,7 @@ class Reader(ABC):
 
     kind: str  # in words, for people
     layout: Layout | None = None  # with which the rows of a table are read
+    origins: tuple[str, ...] = ()  # the imports that have rejected these rows
 
     def __init__(self, source: Source, options: ImportOptions, encoding: str) -> None:
         self.source = source
@@ -62,8 +72,16 @@ class Reader(ABC):
         """The bytes that the current pass has read, and all that there are, if that is known."""
         return self.source.offset, self.source.size_bytes
 
+    def doubt(self) -> str:
+        """Return the question that the user has to answer before the surveyed rows are stored, or ""."""
+        return ""
+
     def notes(self) -> list[str]:
-        """The guesses that the user should know of."""
+        """Return what a preview says: the facts, and the options that would convert values that are kept as written."""
+        return self.facts()
+
+    def facts(self) -> list[str]:
+        """Return what an import says about the way in which it has read the rows."""
         return []
 
     def _text(self, last: bool) -> Iterator[str]:
@@ -84,8 +102,8 @@ def open_reader(source: Source, options: ImportOptions) -> Reader:
     form = options.form or guess_form(sample, source.suffix)
     if form == "csv":
         return CsvReader(source, options, encoding, sample)
-    if options.rows_at is None and holds_rejections(sample):
-        return RejectedReader(source, options, encoding)
+    if options.rows_at is None and (origins := origins_of(sample, source.name)):
+        return RejectedReader(source, options, encoding, origins)
     return JsonReader(source, options, encoding, sample, form)
 
 
@@ -121,10 +139,12 @@ class JsonReader(Reader):
 
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         scanner = Scanner(self._text(last))
+        allow_partial = self.options.allow_partial
         if self.envelope.path is None:
             rows = scanner.rows(open_arrays=self._open_arrays)
-            return stream_items(rows) if self.envelope.kind == STREAM else rows
-        rows = scanner.rows_at(self.envelope.path, self.envelope.error_name)
+            return stream_items(rows, allow_partial=allow_partial) if self.envelope.kind == STREAM else whole_rows(rows)
+        check = partial(check_response_member, allow_partial=allow_partial) if self.envelope.is_response else None
+        rows = scanner.rows_at(self.envelope.path, check)
         return map(couchdb_document, rows) if self.envelope.kind == COUCHDB else rows
 
 
@@ -160,6 +180,10 @@ class RejectedReader(Reader):
 
     kind = "rejected rows"
 
+    def __init__(self, source: Source, options: ImportOptions, encoding: str, origins: tuple[str, ...]) -> None:
+        super().__init__(source, options, encoding)
+        self.origins = origins
+
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         for entry in Scanner(self._text(last)).rows(open_arrays=False):
             yield from mended_rows(entry)
@@ -191,8 +215,14 @@ class TableReader(Reader):
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         return self.table.rows(self._records(last))
 
+    def doubt(self) -> str:
+        return self.table.doubt()
+
     def notes(self) -> list[str]:
-        return list(self.table.notes())
+        return [*self.table.facts(), *self.table.offers()]
+
+    def facts(self) -> list[str]:
+        return list(self.table.facts())
 
 
 class CsvReader(TableReader):

@@ -1,6 +1,7 @@
 """The receipts of an import: a file that records which content it has sent under each id, and which was stored.
 
-They tell a later run which documents are its own. A receipt that is lost only makes that run refuse more.
+They let a later run skip the rows that are stored already, even if their documents were edited since. They never admit
+a write to an id that comes from the file. A receipt that is lost only makes that run refuse more.
 FORMAT.md describes the file.
 """
 

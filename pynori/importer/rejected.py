@@ -1,13 +1,14 @@
 """Writes and reads the entries of the file of rejected rows.
 
 Each JSON line has the row's line number, the reason and the row itself. The user can correct the rows in that file and
-then import it.
+then import it. The reserved key `@rejected` tells such a file from data, and names the imports that it comes from.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -16,12 +17,16 @@ from pynori.importer.rows import UNDECODABLE, Row
 from pynori.importer.tables.layout import Layout, check_records
 from pynori.importer.tables.records import read_records
 
-_ENTRY_START = re.compile(r'\s*\{\s*"line":\s*\d+,\s*"reason":\s*"(?:[^"\\]|\\.)*",\s*"row":\s*["{]')
+SUFFIX = ".rejected.jsonl"
+_STRING = r'"(?:[^"\\]|\\.)*"'
+_ENTRY_START = re.compile(rf'\s*\{{\s*"@rejected":\s*(\[(?:\s*{_STRING},?)*\s*\]),\s*"line":')
+_UNMARKED_ENTRY_START = re.compile(rf'\s*\{{\s*"line":\s*\d+,\s*"reason":\s*{_STRING},\s*"row":\s*["{{]')
 
 
-class Rejection(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class Rejection(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, kw_only=True):
     """One entry."""
 
+    origins: tuple[str, ...] = msgspec.field(name="@rejected", default=())  # the imports that have rejected the row
     line: int
     reason: str
     row: msgspec.Raw  # a string with the row as its file has it; whoever mends it may write an object instead
@@ -36,13 +41,22 @@ class TableRow(Row):
     table: Layout | None = None
 
 
-def rejection(row: Row, reason: str, table: Layout | None) -> Rejection:
-    text = (row.source or row.text).decode(errors="replace")
-    return Rejection(row.line, reason, msgspec.Raw(msgspec.json.encode(text)), table, row.member_name)
+def rejection(row: Row, reason: str, table: Layout | None, origins: tuple[str, ...] = ()) -> Rejection:
+    text = msgspec.Raw(msgspec.json.encode((row.source or row.text).decode(errors="replace")))
+    return Rejection(origins=origins, line=row.line, reason=reason, row=text, table=table, name=row.member_name)
 
 
-def holds_rejections(sample: str) -> bool:
-    return _ENTRY_START.match(sample) is not None
+def origins_of(sample: str, file_name: str) -> tuple[str, ...]:
+    """Return the imports whose rejected rows a file holds, or nothing for any other file.
+
+    The files of release 0.4.0 lack the reserved key, and are recognized by their name.
+    """
+    if match := _ENTRY_START.match(sample):
+        with suppress(msgspec.DecodeError):
+            return msgspec.json.decode(match[1], type=tuple[str, ...])
+    if file_name.endswith(SUFFIX) and _UNMARKED_ENTRY_START.match(sample):
+        return (file_name.removesuffix(SUFFIX),)
+    return ()
 
 
 def mended_rows(entry: Row) -> Iterator[Row]:
@@ -66,7 +80,7 @@ def mended_rows(entry: Row) -> Iterator[Row]:
         records = list(read_records([text], found.table.dialect))
         check_records(records, list(found.table.columns))
         for row in found.table.rows(records):
-            yield TableRow(entry.line, row.text, row.reason, row.source, found.table, cells=row.cells)
+            yield TableRow(entry.line, row.text, row.reason, row.source, found.table, cells=row.cells, names=row.names)
 
 
 def _is_usable(table: Layout) -> bool:

@@ -1,7 +1,7 @@
 """Keeps the files by which a later run of an import knows what this one has done. FORMAT.md describes them.
 
-The *ledger* (`ledger.py`) prevents duplicates, and the *receipts* (`receipts.py`) tell which documents are the import's
-own. The *state* only saves work: it says how many rows need not be sent again. It is valid only while the file, the
+The *ledger* (`ledger.py`) prevents duplicates, and the *receipts* (`receipts.py`) tell which rows are stored
+already. The *state* only saves work: it says how many rows need not be sent again. It is valid only while the file, the
 options and the database are the same. In any doubt, all rows are compared with the database.
 
 "Version 1" refers to state files of an earlier format, which had no ledger and can still be continued.
@@ -12,7 +12,7 @@ from __future__ import annotations
 import fcntl
 import io
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
@@ -27,7 +27,7 @@ from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.receipts import Receipts
-from pynori.importer.rows import BrokenFile
+from pynori.importer.rows import BrokenFile, readable
 from pynori.importer.target import DatabaseFacts, Target
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
@@ -67,6 +67,11 @@ class Place:
     cover: Cover = NO_COVER
     file_identity: str = ""  # inode and ctime: another file can have the same size and modification time
 
+    @property
+    def name(self) -> str:
+        """What the rejected rows call this import."""
+        return readable(self.stem.name)
+
     def path(self, suffix: str) -> Path:
         return self.stem.with_name(self.stem.name + suffix)
 
@@ -88,18 +93,26 @@ def _record_paths(place: Place, options: ImportOptions, database_ids: list[str])
     return next((pair for pair in pairs if any(map(filesystem.exists, pair))), pairs[0])
 
 
+def _mended_paths(folder: Path, origin: str, options: ImportOptions, database_ids: list[str]) -> list[Path]:
+    """Return, for each id, the path of the file that says that an import's rejected rows were imported."""
+    collection = to_lower(options.collection or "")
+    return [folder / f".import-mended-{digest(origin, id, collection)}" for id in database_ids]
+
+
 @contextmanager
 def earlier_runs_at(place: Place | None, options: ImportOptions, database_ids: list[str]) -> Iterator[EarlierRuns]:
     """Read what earlier runs have left at a place, without a lock and without changing it."""
     with ExitStack() as stack:
         files: list[IO[bytes]] = [io.BytesIO(), io.BytesIO()]
+        is_mended = False
         if place is not None and not options.start_over:
+            is_mended = any(map(filesystem.exists, _mended_paths(place.stem.parent, place.name, options, database_ids)))
             for position, path in enumerate(_record_paths(place, options, database_ids)):
                 with suppress(FileNotFoundError):
                     files[position] = stack.enter_context(path.open("rb"))
         cover = NO_COVER if place is None else place.cover
         ledger = stack.enter_context(closing(Ledger(files[0], cover)))
-        yield EarlierRuns(ledger, stack.enter_context(closing(Receipts(files[1], cover))))
+        yield EarlierRuns(ledger, stack.enter_context(closing(Receipts(files[1], cover))), is_mended=is_mended)
 
 
 class Resume:
@@ -108,8 +121,11 @@ class Resume:
     def __init__(self, place: Place, options: ImportOptions, target: Target, facts: DatabaseFacts) -> None:
         """Lock and open the ledger, and adopt an earlier run's state if it is valid. Raises: BrokenFile, OSError."""
         self._place = place
+        self.name = place.name
         self.cover = place.cover
         self._options = options
+        self._database_ids = facts.ids
+        self._mended_paths = _mended_paths(place.stem.parent, place.name, options, facts.ids)
         self._state_path = place.path(".import-state.json")
         self.note = ""  # for the user, about an earlier run
         self.state = State(
@@ -128,6 +144,8 @@ class Resume:
                 self._state_path.unlink(missing_ok=True)
                 self._receipts_path.unlink(missing_ok=True)
                 file.truncate(0)
+                for path in self._mended_paths:
+                    path.unlink(missing_ok=True)
             sync_directory(self._ledger_path.parent)
             self.ledger = Ledger(file, place.cover)
             stack.callback(self.ledger.close)
@@ -137,7 +155,18 @@ class Resume:
             self._open = stack.pop_all()
 
     def earlier_runs(self) -> EarlierRuns:
-        return EarlierRuns(self.ledger, self.receipts, self.state.rows, self.state.rows_without_ledger)
+        is_mended = any(map(filesystem.exists, self._mended_paths))
+        return EarlierRuns(self.ledger, self.receipts, self.state.rows, self.state.rows_without_ledger, is_mended)
+
+    def mark_mended(self, origins: Sequence[str]) -> None:
+        """Record that rejected rows of other imports get new ids, which the ledgers of those imports do not know."""
+        folder = self._place.stem.parent
+        paths = [_mended_paths(folder, origin, self._options, self._database_ids)[0] for origin in origins]
+        for path in paths:
+            if path not in self._mended_paths:  # An upload may have the name of the file that it comes from.
+                open_private(path, "wb").close()
+        if paths:
+            sync_directory(folder)
 
     def save(self) -> None:
         temporary = self._ledger_path.with_name(self._ledger_path.name + ".new")  # the lock makes this name ours
@@ -151,6 +180,8 @@ class Resume:
         if not keep_ledger:
             self._receipts_path.unlink(missing_ok=True)
             self._ledger_path.unlink(missing_ok=True)
+            for path in self._mended_paths:
+                path.unlink(missing_ok=True)
 
     def close(self) -> None:
         with self._open:

@@ -24,8 +24,14 @@ class Row:
     reason: str = ""
     source: bytes = field(default=b"", compare=False)  # the row as the file has it, where that is not `text`
     cells: Sequence[str] = field(default=(), compare=False, kw_only=True)  # of a row of a table
+    names: Sequence[str] = field(default=(), compare=False, kw_only=True)  # of the columns of `cells`
     key: str | None = field(default=None, compare=False, kw_only=True)  # of a SQL row: what follows its id's prefix
     member_name: str | None = field(default=None, compare=False, kw_only=True)  # in an object of rows by id
+
+    @property
+    def blank_names(self) -> list[str]:
+        """The fields that the row has only because a table has a cell for each column."""
+        return [name for name, cell in zip(self.names, self.cells, strict=False) if not cell.strip()]
 
 
 class BrokenFile(Exception):

@@ -35,7 +35,7 @@ _OVERTAKEN = "another writer has stored its document during the import"
 
 
 class NotAdmitted(BrokenFile):
-    """The rows would overwrite something. The message names the choice, and nothing was stored."""
+    """The rows are in doubt, or would overwrite something. The message names the choice, and nothing was stored."""
 
 
 class Counts(msgspec.Struct, rename="pascal"):
@@ -78,12 +78,10 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             admission = Admission(reader.options, target, resume.earlier_runs(), ids)
             _make_plan(reader, admission, plan, observer)
             observer.begun()
-            for note in filter(None, [*reader.notes(), resume.note, *admission.maker.notes()]):
+            for note in filter(None, [*reader.facts(), resume.note, *admission.maker.notes()]):
                 observer.note(note)
             if not resume.state.rows and (reused_count := known_count - resume.ledger.unclaimed_count):
-                observer.note(
-                    f"{reused_count} rows are known from an earlier run, and keep their ids. See --start-over."
-                )
+                observer.note(f"{reused_count} rows are known from an earlier run, and keep their ids.")
             _count_left_over(resume, target, observer, counts)
             resume.save()
             run = _Run(reader, target, resume, observer, counts, ids, extensions, admission.maker.prefix)
@@ -98,6 +96,8 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
 def _make_plan(reader: Reader, admission: Admission, plan: Plan, observer: Observer) -> None:
     """Read and check all rows. Raises NotAdmitted if any of them meets an obstacle."""
     reader.survey(lambda: observer.progress(None, reader.position()))
+    if doubt := reader.doubt():
+        raise NotAdmitted(f"{doubt} Nothing was stored.")
     for rows in batches(
         reader.rows(last=True), lambda row: len(row.text), limits.IMPORT_SEGMENT_ROWS, limits.IMPORT_SEGMENT_SIZE_BYTES
     ):
@@ -152,7 +152,8 @@ class _Run:
         writes = [step for step in steps if step.is_write]
         if writes:
             self._give_ids([step for step in writes if not step.id])
-            self._resume.receipts.announce([content_digest(step.body) for step in writes], [step.id for step in writes])
+            digests = [step.unmerged_digest or content_digest(step.body) for step in writes]
+            self._resume.receipts.announce(digests, [step.id for step in writes])
             self._send(writes)
             self._resume.receipts.confirm([step.id for step in writes if step.index in state.refused])
         for step in steps:
@@ -173,7 +174,8 @@ class _Run:
         elif step.reason:
             counts.rejected += 1
             row = Row(step.line, step.source, member_name=step.member_name)
-            self._observer.reject(rejection(row, step.reason, step.table or self._reader.layout))
+            origins = (*self._reader.origins, self._resume.name)
+            self._observer.reject(rejection(row, step.reason, step.table or self._reader.layout, origins))
         else:
             counts.stored += 1
             if step.is_done:
@@ -185,6 +187,7 @@ class _Run:
         """Give new ids to documents, and record them in the ledger."""
         if not steps:
             return
+        self._resume.mark_mended(self._reader.origins)
         ids = self._resume.reserved_ids(self._prefix, len(steps))
         while len(ids) < len(steps):
             ids += self._ids.others(self._target.new_ids(self._prefix, len(steps) - len(ids)))

@@ -54,6 +54,7 @@ class Source:
     """A file or a pipe. Only the stream that was opened last may be read. The caller closes the file."""
 
     def __init__(self, file: IO[bytes], name: str = "", *, encrypted: bool = False) -> None:
+        self.name = name
         self.suffix = PurePath(re.sub(r"\.(gz|zstd?|bz2|xz)$", "", to_lower(name))).suffix
         self.is_encrypted = encrypted  # whether temporary files with its content have to be
         is_whole = file.seekable() and file.tell() == 0

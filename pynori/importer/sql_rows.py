@@ -75,7 +75,7 @@ class SqlReader(Reader):
     def position(self) -> tuple[int, int | None]:
         return 0, None
 
-    def notes(self) -> list[str]:
+    def facts(self) -> list[str]:
         names = ", ".join(list(self.columns)[index] for index in self._key)
         notes = [f"The ids come from the primary key ({names}). For others, use --id-field or --new-ids."] * bool(names)
         return notes + [

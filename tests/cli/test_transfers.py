@@ -18,18 +18,32 @@ MARKED = b'{"n":1.50,"@metadata":{"@collection":"Users","@archived":true}}'
 
 
 def test_any_node_of_a_cluster_will_do(tmp_path: Path) -> None:
-    """The new database goes to the emptiest node, which is not the one that is asked."""
+    """The database is not on the node that is asked."""
     (file := tmp_path / "people.csv").write_text("name,age\nAda,36\n")
 
     async def steps(cluster: Cluster) -> None:
         node, _ = await cluster.of(2)
-        await node.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await asyncio.to_thread(command, "database", "create", "crm", "--node", "B", "--url", node.server.url)
         where = ("--database", "crm", "--url", node.server.url)
         await asyncio.to_thread(command, "import", file, "--collection", "People", "--create", *where)
         assert node.topology("crm")["Members"] == ["B"]
         assert "Ada" in (await asyncio.to_thread(command, "export", *where)).stdout
         await asyncio.to_thread(command, "backup", "schedule", "crm", tmp_path / "b", *where[2:])
         assert "on node B" in (await asyncio.to_thread(command, "backup", "status", "crm", *where[2:])).stdout
+
+    run(tmp_path, steps)
+
+
+def test_an_import_creates_a_database_as_the_subcommand_does(tmp_path: Path) -> None:
+    (file := tmp_path / "people.csv").write_text("name,age\nAda,36\n")
+
+    async def steps(cluster: Cluster) -> None:
+        node, *_ = await cluster.of(3)
+        where = ("--database", "crm", "--url", node.server.url)
+        await asyncio.to_thread(command, "import", file, "--collection", "People", "--create", *where)
+        await asyncio.to_thread(command, "database", "create", "other", *where[2:])
+        assert sorted(node.topology("crm")["Members"]) == sorted(node.topology("other")["Members"]) == ["A", "B", "C"]
+        assert "Ada" in (await asyncio.to_thread(command, "export", *where)).stdout
 
     run(tmp_path, steps)
 

@@ -9,7 +9,7 @@ from typing import Any
 from pynori.importer.documents import DocumentMaker, Rejected
 from pynori.importer.options import ImportOptions
 from pynori.importer.reader import open_reader
-from pynori.importer.rows import EMPTY
+from pynori.importer.rows import EMPTY, BrokenFile
 from pynori.importer.source import Source
 
 
@@ -27,6 +27,8 @@ def read(content: str | bytes, name: str = "", **options: Any) -> Result:
     with closing(Source(io.BytesIO(content.encode() if isinstance(content, str) else content), name)) as source:
         reader = open_reader(source, ImportOptions("Rows", **options))
         reader.survey(lambda: None)
+        if doubt := reader.doubt():
+            raise BrokenFile(doubt)
         maker = DocumentMaker(reader.options)
         for row in reader.rows(last=True):
             try:

@@ -129,13 +129,28 @@ def test_a_document_of_another_collection_is_never_replaced(place: Place) -> Non
     assert place.documents() == {"rows/1": {"id": 1, "n": 1}, "rows/2": {"n": 0}}
 
 
-def test_a_corrected_file_replaces_only_what_its_import_has_stored(place: Place) -> None:
+def test_a_corrected_file_skips_stored_rows_and_replaces_nothing(place: Place) -> None:
+    """Another file of the same name cannot be told from a corrected one."""
     place.by_id("id,n\n1,1\n2,2\n3\n", "partial")
     place.put("rows/2", n="edited")
-    assert "1 row would overwrite" in place.by_id("id,n\n1,10\n2,20\n3,3\n", "refused")
-    place.by_id("id,n\n1,10\n2,2\n3,3\n")
-    assert [document["n"] for _, document in sorted(place.documents().items())] == [10, "edited", 3]
-    place.by_id("id,n\n1,11\n", "refused")  # That import is over.
+    assert "1 row would overwrite" in place.by_id("id,n\n1,10\n2,2\n3,3\n", "refused")
+    place.by_id("id,n\n1,1\n2,2\n3,3\n")
+    assert [document["n"] for _, document in sorted(place.documents().items())] == [1, "edited", 3]
+    place.by_id("id,n\n2,2\n", "refused")  # That import is over.
+
+
+def test_a_run_without_merge_keeps_what_an_earlier_run_has_merged(place: Place) -> None:
+    place.put("rows/1", phone="555")
+    place.by_id("id,name\n1,Ada\n3,x,y\n", "partial", merge="")
+    place.by_id("id,name\n1,Ann\n3,x\n", "refused")
+    place.by_id("id,name\n1,Ada\n3,x\n")
+    assert place.documents()["rows/1"] == {"phone": "555", "id": 1, "name": "Ada"}
+
+
+def test_an_empty_cell_is_not_merged(place: Place) -> None:
+    place.put("rows/1", note="keep", n=1, gone=1)
+    place.by_id("id,note,n,gone\n1,,2,none\n", merge="", null="none")
+    assert place.documents()["rows/1"] == {"id": 1, "note": "keep", "n": 2, "gone": None}
 
 
 def test_an_edit_survives_the_import_of_a_corrected_file_without_ids(place: Place) -> None:

@@ -62,12 +62,27 @@ def test_an_id_from_a_field_has_the_prefix_once_and_may_be_nested() -> None:
     "text",
     [
         '{"Stats":{"IsStale":false}}\n{"Item":{"n":1}}\n{"Error":"too far"}\n',
+        '{"Stats":{"IsStale":false}}\n{"Item":{"n":1}}\n{"Error":{"Message":"too far"}}\n',
         '{"Results":[{"n":1,"@metadata":{}}],"Error":"too far"}',
     ],
 )
 def test_a_stream_that_ends_with_an_error_is_not_imported(text: str) -> None:
     with pytest.raises(BrokenFile, match=r"incomplete.*too far"):
         read(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"Stats":{"IsStale":false,"TotalResults":2}}\n{"Item":{"n":1}}\n',
+        '{"Stats":{"IsStale":true,"TotalResults":1}}\n{"Item":{"n":1}}\n',
+        '{"IsStale":true,"Results":[{"n":1}]}',
+    ],
+)
+def test_results_that_are_stale_or_too_few_need_a_choice(text: str) -> None:
+    with pytest.raises(BrokenFile, match="--allow-partial"):
+        read(text)
+    assert read(text, allow_partial=True).documents == [{"n": 1}]
 
 
 def test_extended_json() -> None:

@@ -20,6 +20,7 @@ from click.testing import CliRunner
 
 from pynori import limits
 from pynori.cli import import_rows
+from pynori.cli.files import write_lines
 from pynori.cli.import_report import ProgressLines
 from pynori.cli.main import cli
 from pynori.client.bulk_insert import bulk_insert
@@ -191,9 +192,9 @@ def test_changed_rows_and_starting_over(shop: Shop) -> None:
 
 
 def test_the_receipts_of_a_run_are_read(shop: Shop) -> None:
-    """The document of row 1 is the import's own, so a corrected row may replace it."""
-    shop.file.write_text('{"id":1,"n":2}\n')
-    bulk_insert(shop.client, "shop", [("rows/1", b'{"id":1,"n":1,"@metadata":{"@collection":"Rows"}}')])
+    """Row 1 was stored and then edited, so it is skipped."""
+    shop.file.write_text('{"id":1,"n":1}\n')
+    bulk_insert(shop.client, "shop", [("rows/1", b'{"id":1,"n":2,"@metadata":{"@collection":"Rows"}}')])
     shop.run("--id-field", "id", code=1)
     name = digest(shop.client.get_json("/databases/shop/stats")["DatabaseId"], "rows")
     Path(f"{shop.file}.import-receipts-{name}").write_text('[[10066140191470552244],["rows/1"]]\n[[],[]]\n')
@@ -245,10 +246,59 @@ def test_rejected_rows_come_in_once_mended(shop: Shop) -> None:
     assert shop.numbers() == [1.5, 2.5, 3] and {"n": 2.5, "zip": "10115"} in shop.documents().values()
 
 
-def test_rows_that_only_begin_like_rejected_ones_are_documents(shop: Shop) -> None:
-    shop.file.write_text('{"line": 1, "reason": "late", "row": 12, "n": 5}\n')
+@pytest.mark.parametrize("row", ["12", '"A"', '{"a": 1}'])
+def test_data_with_the_fields_of_rejected_rows_is_data(shop: Shop, row: str) -> None:
+    text = f'{{"line": 1, "reason": "late", "row": {row}, "n": 5}}\n'
+    shop.file.write_text(text * 2)
     shop.run()
-    assert shop.numbers() == [5]
+    assert CliRunner().invoke(cli, ["export", "-o", str(shop.file), *shop.where]).exit_code == 0
+    shop.recreate()
+    shop.run()
+    assert list(shop.documents().values()) == [json.loads(text)] * 2
+
+
+@pytest.mark.parametrize(("suffix", "mark"), [(".rejected.jsonl", ""), ("", '"@rejected":["rows.json"],')])
+def test_rejected_rows_are_known_by_their_key_or_an_old_file_by_its_name(shop: Shop, suffix: str, mark: str) -> None:
+    Path(f"{shop.file}{suffix}").write_text("{" + mark + '"line":2,"reason":"not a JSON object","row":"{\\"n\\":7}"}\n')
+    shop.run(suffix=suffix)
+    assert shop.numbers() == [7]
+
+
+def test_a_row_that_is_corrected_in_both_files_is_stored_once(shop: Shop) -> None:
+    shop.file.write_text("n,v\n1,a\n2,b,x\n")
+    shop.run(code=8)
+    rejected = Path(f"{shop.file}.rejected.jsonl")
+    shop.run(suffix=".rejected.jsonl", code=8)
+    again = Path(f"{rejected}.rejected.jsonl")
+    again.write_text(again.read_text().replace("b,x", "b"))
+    shop.run(suffix=".rejected.jsonl" * 2)
+    shop.file.write_text("n,v\n1,a\n2,B\n")
+    assert "--start-over" in shop.run(code=1)
+    rejected.write_text(rejected.read_text().replace("b,x", "b"))
+    shop.run(suffix=".rejected.jsonl", code=1)
+    assert shop.numbers() == [1, 2]
+    shop.run("--start-over")
+    assert shop.numbers() == [1, 1, 2, 2]
+
+
+def test_an_import_gives_no_advice_about_values_that_it_keeps(shop: Shop) -> None:
+    """The dry run offers the options. What is in doubt stops both."""
+    shop.file.write_text("n;zip;day\n1,5;01067;05.03.2024\n2,5;10115;06.03.2024\n")
+    assert "--decimal comma" in shop.run("--dry-run") and "--" not in shop.run()
+    shop.file.write_text("sku,price\nA,5\nB,6\n\nsku,stock\nC,700\n")
+    assert "--type 'price=text'" in shop.run("--dry-run", code=1) and "line 5 has 'stock'" in shop.run(code=1)
+    assert shop.numbers() == ["1,5", "2,5"]
+
+
+@pytest.mark.parametrize("count", [1, 70, 200])
+def test_an_interrupted_export_is_not_imported(shop: Shop, count: int) -> None:
+    def lines() -> Iterator[bytes]:
+        yield from (b'{"n":%d,"v":"%b"}' % (n, b"x" * 1_000) for n in range(count))
+        raise KeyboardInterrupt
+
+    with shop.file.open("wb") as file, pytest.raises(KeyboardInterrupt):
+        write_lines(file, lines())
+    assert "the export is incomplete" in shop.run(code=1) and not shop.documents()
 
 
 def test_a_dry_run_changes_nothing(shop: Shop) -> None:

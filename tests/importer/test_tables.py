@@ -56,6 +56,19 @@ def test_read_as_a_person_would(text: str, documents: list[Any]) -> None:
         ("1,x\n2,y\n", "line 1, .* looks like data", {"heading_line": 0, "names": ("a", "b")}, AB[0]),
         ("List\na,b\nx,y\n", "line 1, .* or in line 2", {"heading_line": 2}, {"a": "x", "b": "y"}),
         ("a;b\n7;x\n1.234;y\n", "line 3: is 1.234", {"decimal": ","}, {"a": 7, "b": "x"}),
+        ("a\tb\n1.234\tx\n800\ty\n", "line 2: is 1.234", {"decimal": ","}, {"a": 1234, "b": "x"}),
+        ("a|b\n12.500|x\n800|y\n", "line 2: is 12.500", {"decimal": "."}, {"a": 12.5, "b": "x"}),
+        (
+            "name,,\nAda,x,y\nBob,3,4\nCy,4,5\n",
+            "line 1, .* or in line 2",
+            {"heading_line": 1, "keep_text": True},
+            {"name": "Ada", "column2": "x", "column3": "y"},
+        ),
+        ("Who,,\nAda,x,y\nBob,3,4\n", "line 1, .* or in line 2", {"heading_line": 2}, {"Ada": "Bob", "x": 3, "y": 4}),
+        ("p,q\n7,8\n\na,b,c\n1,2,3\n4,5,6\n", "or in line 4", {"heading_line": 4}, {"a": 1, "b": 2, "c": 3}),
+        ("a,b\n,kg\n1,60\n2,80\n", "line 2 has 'kg'.* 'b=number'", {"types": (("b", "number"),)}, {"a": 1, "b": 60}),
+        ("a,b\n1,n.a.\n2,80\n", "line 2 has 'n.a.'.* --null", {"nulls": ("n.a.",)}, {"a": 1, "b": None}),
+        ("a,b\n1,true\n2,false\n3,maybe\n", "among the booleans", {"types": (("b", "text"),)}, {"a": 1, "b": "true"}),
         ('"a,b\n1,x\n', "line 1: a quote opens", {"quote": ""}, {'"a': 1, "b": "x"}),
     ],
 )
@@ -104,6 +117,7 @@ def test_an_evident_header_of_strings_is_used(text: str) -> None:
         "Ada,Mexico City\nBob,Paris\n",
         "Ada,Customer\nBob,Supplier\n",
         "Ada,NA\nBob,41\n",
+        "Ada,?\nBob,31\nCy,44\n",
         "Fruit,Colour\nApple,Red\nLime,Green\n",
         "Who,Python,Rust\nAda,Python,\nBob,Python,Rust\n",
     ],
@@ -112,7 +126,9 @@ def test_a_first_line_that_could_be_data_is_not_lost_as_a_header(text: str) -> N
     with pytest.raises(BrokenFile, match="--heading-line 1"):
         read(text)
     assert (
-        len(read(text, heading_line=1).documents) + 1 == len(read(text, heading_line=0).documents) == text.count("\n")
+        len(read(text, heading_line=1).documents) + 1
+        == len(read(text, heading_line=0, keep_text=True).documents)
+        == text.count("\n")
     )
 
 
@@ -155,6 +171,8 @@ def test_a_bad_row_costs_only_itself() -> None:
         (["1", "-99"], {"nulls": ("-99",)}, [1, None], ""),
         (["TRUE", "False", "WAHR"], {}, [True, False, True], ""),
         (["f", "f"], {}, None, ""),
+        (["f", "m"], {}, None, ""),
+        (["12", "12a", "7"], {}, None, ""),
         (["1.234,5", "1.234", "0,5"], {"decimal": ","}, [1234.5, 1234, 0.5], ""),
         (["1,234.5", "1'000"], {"decimal": "."}, [1234.5, 1000], ""),
         (["007", ".5", "x"], {"types": (("V", "number"),)}, [7, 0.5], ""),

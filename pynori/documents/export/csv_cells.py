@@ -9,8 +9,8 @@
 
 A string that has only apostrophes before such a text gets one more, so the escape can always be undone. Quotes mean
 nothing, because a spreadsheet does not keep them. A column's name is the path to its values, with dots between the
-names. A backslash makes the next character part of a name. The column `@id` or one of the metadata marks a table as
-written in this way.
+names. A backslash makes the next character part of a name, except that a backslash and `0` stand for NUL. The column
+`@id` or one of the metadata marks a table as written in this way.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ def read_cell(cell: str) -> str | None:
 
 def column_of(parent: str | None, name: str) -> str:
     """Return the column of a member: of the document, or of the object that has the column `parent`."""
-    escaped = name.replace("\\", "\\\\").replace(".", "\\.")
+    escaped = name.replace("\\", "\\\\").replace(".", "\\.").replace("\0", "\\0")
     if parent is not None:
         return f"{parent}.{escaped}"
     return f"\\{name}" if name in (ID, COLLECTION) else escaped
@@ -103,7 +103,7 @@ def path_of(column: str) -> list[str]:
         if dot:
             path.append("")
         else:
-            path[-1] += escaped or plain
+            path[-1] += "\0" if escaped == "0" else escaped or plain
     return path
 
 

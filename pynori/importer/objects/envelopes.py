@@ -20,6 +20,7 @@ from pynori.importer.rows import BrokenFile, Row, excerpt, readable
 COUCHDB = "CouchDB's _all_docs"
 STREAM = "a stream of RavenDB or Pynori"
 _RESPONSE = "a RavenDB or Pynori response"
+_STALE = "the export may be incomplete: its index was stale. Export it again, or use --allow-partial."
 _CHOICES_SHOWN_MAX = 5
 _SEARCH_DEPTH_MAX = 3  # objects within objects, in which lists of rows are looked for
 
@@ -30,7 +31,7 @@ class Envelope:
 
     path: tuple[str, ...] | None = None  # None: the values of the file are the rows; (): the members of its object
     kind: str = ""
-    error_name: str | None = None  # of the member that a response has if it was cut short
+    is_response: bool = False  # whose other members may say that the rows are incomplete
 
 
 @dataclass(slots=True)
@@ -89,24 +90,56 @@ def _is_stream(values: dict[tuple[str, ...], str]) -> bool:
     )
 
 
+class _Statistics(msgspec.Struct, rename="pascal"):
+    is_stale: bool = False
+    total_results: int = 0
+
+
 class _StreamLine(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
     item: msgspec.Raw = msgspec.Raw()
-    stats: msgspec.Raw = msgspec.Raw()
-    error: str = ""
+    stats: _Statistics | None = None
+    error: msgspec.Raw = msgspec.Raw(b"null")
 
 
-def stream_items(rows: Iterator[Row]) -> Iterator[Row]:
-    """Yield the results in the lines of a stream. Raises BrokenFile if it ends with an error."""
+def check_response_member(name: str, json: str, *, allow_partial: bool) -> None:
+    """Raise BrokenFile if a member of a response says that its results are incomplete."""
+    if name == "Error" and json != "null":
+        raise BrokenFile(f"the export is incomplete: it ends with the error {excerpt(json)}")
+    if name == "IsStale" and json == "true" and not allow_partial:
+        raise BrokenFile(_STALE)
+
+
+def stream_items(rows: Iterator[Row], *, allow_partial: bool) -> Iterator[Row]:
+    """Yield the results in the lines of a stream. Raises BrokenFile if it says that they are incomplete."""
+    match_count = item_count = 0
     for row in rows:
         try:
             line = msgspec.json.decode(row.text, type=_StreamLine)
         except (msgspec.DecodeError, RecursionError):
             yield row
             continue
-        if line.error:
-            raise BrokenFile(f"the export is incomplete: it ends with the error {excerpt(line.error)}")
-        if not line.stats:
+        check_response_member("Error", bytes(line.error).decode(), allow_partial=allow_partial)
+        if line.stats is None:
+            item_count += 1
             yield Row(row.line, bytes(line.item) or row.text, row.reason)
+        elif line.stats.is_stale and not allow_partial:
+            raise BrokenFile(_STALE)
+        else:
+            match_count += line.stats.total_results
+    if item_count < match_count and not allow_partial:
+        raise BrokenFile(
+            f"the stream has {item_count} results of a query with {match_count} matches. If it was cut short, export "
+            "it again. If the query left them out, as with limit or distinct, use --allow-partial."
+        )
+
+
+def whole_rows(rows: Iterator[Row]) -> Iterator[Row]:
+    """Yield the rows. Raises BrokenFile if they end with a lone brace, as an interrupted `pynori export` does."""
+    row = None
+    for row in rows:
+        yield row
+    if row is not None and row.text.strip() == b"{":
+        raise BrokenFile(f"the export is incomplete: it breaks off at the beginning of line {row.line}")
 
 
 class _CouchRow(msgspec.Struct):
@@ -169,7 +202,7 @@ def _known(values: dict[tuple[str, ...], str]) -> Envelope | None:
     names = {path[0] for path in values}
     is_response = names <= {"Results", "Error"} or not names.isdisjoint(("IsStale", "Includes"))
     if '"@metadata"' in first_row("Results") or (first_row("Results") and is_response):
-        return Envelope(("Results",), _RESPONSE, "Error")
+        return Envelope(("Results",), _RESPONSE, is_response=True)
     if first_row("results") and values.get(("v",)) == "1" and names <= {"v", "results", "total", "index"}:
         return Envelope(("results",), _RESPONSE)
     if ("schema", "pandas_version") in values:

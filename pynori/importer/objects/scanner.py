@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 from pynori_core.base import JsonError
@@ -31,6 +31,8 @@ _BRACKET_DEPTH_MAX = 10_000  # far beyond what a document may have
 _parse = json.JSONDecoder().raw_decode
 _split = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _validate = msgspec.json.Decoder(msgspec.Raw).decode
+
+CheckMember = Callable[[str, str], None]  # takes a name and its JSON, and raises BrokenFile
 
 
 class Scanner:
@@ -116,15 +118,15 @@ class Scanner:
             elif not self.take(","):
                 yield from self._whole_lines() or [self._loose_row()]
 
-    def rows_at(self, path: Sequence[str], error_name: str | None = None) -> Iterator[Row]:
+    def rows_at(self, path: Sequence[str], check: CheckMember | None = None) -> Iterator[Row]:
         """Yield the elements or members of what each object has under a path of names. Raises: BrokenFile.
 
-        An outer member named `error_name` says that the rows are incomplete.
+        `check` gets the other members of the outer object, which may say that the rows are incomplete.
         """
         while self.peek():
-            yield from self._descend(path, error_name)
+            yield from self._descend(path, check)
 
-    def _descend(self, path: Sequence[str], error_name: str | None = None) -> Iterator[Row]:
+    def _descend(self, path: Sequence[str], check: CheckMember | None = None) -> Iterator[Row]:
         if not path and self.peek() == "{":
             for name in self.members():
                 self.peek()
@@ -140,8 +142,10 @@ class Scanner:
             if name == path[0]:
                 is_found = True
                 yield from self._descend(path[1:])
-            elif (value := self.value()) != "null" and name == error_name:
-                raise BrokenFile(f"the export is incomplete: it ends with the error {excerpt(value)}")
+            elif check is None:
+                self.value()
+            else:
+                check(name, self.value())
         if not is_found:
             raise BrokenFile(f"line {first_line}: the object has no member {excerpt(path[0])}; see --rows-at")
 

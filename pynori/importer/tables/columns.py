@@ -1,8 +1,9 @@
 """Infers the type of a table's column from its values.
 
 A column starts with a list of candidate types. Each value that does not parse as a type rules that type out, and is
-remembered as its *misfit*. The first remaining candidate wins, and if none remains the column is text. `note` uses the
-misfits and some example values to tell the user why a column stays text, and which option would change that.
+remembered as its *misfit*. The first remaining candidate wins, and if none remains the column is text. A column that is
+text only because of a stray word is in `doubt`, and the import asks. `offer` names the option that would convert a
+column.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ _DAYS = (
 _TIMES = (" %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p")
 _DATE_LIKE = re.compile(r"\w{1,9}[-./ ]\w{1,9},?[-./ ][0-9]{1,4}( [0-9]+:.*)?")
 _WITH_UNIT = re.compile(r"-?[$€£¥]\s?-?[0-9][0-9.,]*|-?[0-9][0-9.,]*\s?[$€£¥%]|\([0-9][0-9.,]*\)")
+# Among numbers, such a value makes the column one of codes, or of numbers in another notation: 01067, 12a, 1,50.
+_CODE = re.compile(r"[-+]?(?=.*[0-9])\w[-\w\s./,:'\u2019]*")
 _EXAMPLE_LENGTH_MAX = 64
 
 
@@ -40,6 +43,7 @@ class ColumnSurvey:
         self._parsers = {kind: parser_of(kind, spelling) for kind in kinds}
         self._is_guessed = bool(kinds)
         self._misfits: dict[str, tuple[int, str]] = {}  # by type, line and text of the value that has ruled it out
+        self._has_number_cells = False  # beside cells that a workbook marks as text
         self._missing: set[str] = set()
         self._examples: set[str] = set()
 
@@ -69,6 +73,8 @@ class ColumnSurvey:
         # A cell that a workbook marks as text rules out numbers, unless the user has given --decimal.
         marked = (cell.strip() for cell in cells if type(cell) is TextCell) if TextCell in map(type, cells) else ()
         first_marked = next((value for value in marked if value in values), None)
+        if "number" in self._parsers and not self._has_number_cells:
+            self._has_number_cells = any(type(cell) is not TextCell and cell.strip() in values for cell in cells)
         for kind, parse in list(self._parsers.items()):
             misfit = first_marked if kind == "number" and not self._spelling.decimal else None
             if kind == EXPORTED:
@@ -93,14 +99,42 @@ class ColumnSurvey:
         marks = {"comma": ",", "point": "."}
         return [name for name in marks if all(map(parser_of("number", Spelling(marks[name])), values))]
 
-    def note(self) -> str:
-        """What the user may not expect of this column, and the option that changes it; "" for nothing."""
+    def doubt(self) -> str:
+        """Return a question if a stray value would turn a column of numbers, booleans or dates into text, or ""."""
+        if self._parsers:
+            return ""
+        for kind in ("date", "number", "boolean"):
+            if kind not in self._misfits:
+                continue
+            line, value = self._misfits[kind]
+            parse = parser_of(kind, self._spelling)
+            is_text_cell = parse(value) is not None  # Only the workbook speaks against it.
+            if kind == "number" and (not self._has_number_cells if is_text_cell else _CODE.fullmatch(value)):
+                continue
+            fitting = [example for example in self._examples if parse(example) is not None]
+            if 2 * len(fitting) < len(self._examples) or (kind == "boolean" and {*fitting} <= {"t", "f"}):
+                continue
+            as_text, as_kind = (excerpt(f"{self.name}={choice}") for choice in ("text", kind))
+            return (
+                f"line {line} has {excerpt(value)}{' in a text cell' * is_text_cell} among the {kind}s of column "
+                f"{excerpt(self.name)}. Use --type {as_text} to store the column as strings, --type {as_kind} to "
+                "reject the rows that do not fit, or --null for a word that means no value. "
+                "A second table needs a file of its own."
+            )
+        return ""
+
+    def fact(self) -> str:
+        """Return which words of the column become null, or "" for none."""
+        if not self._missing or self.kind in ("text", EXPORTED):
+            return ""
+        return f"Column {excerpt(self.name)} gets null for {', '.join(sorted(self._missing))}."
+
+    def offer(self) -> str:
+        """Return the option that would convert a column whose values are kept as they are written, or ""."""
         column = f"Column {excerpt(self.name)}"
-        if not self._is_guessed or not self._examples or self.kind == EXPORTED:
+        if not self._is_guessed or not self._examples or self.kind != "text":
             return ""
         missing = ", ".join(sorted(self._missing))
-        if self.kind != "text":
-            return f"{column} gets null for {missing}." if missing else ""
         if decimals := self.fitting_decimals():
             line, value = self._misfits["number"]
             choices = " or ".join(f"--decimal {name}" for name in decimals)

@@ -1,8 +1,8 @@
 """Finds the header row (the *heading*) of a table among its first records, and makes field names from it.
 
-The heading is the first record that has the most common width and does not look like a title. Lines above it are
-skipped only if there is evidence that they are not part of the table. Without such evidence, or if the record cannot be
-told from a row, the result carries a question for the user.
+The heading is the first line. No rule tells every header from a row, so a first line that is visibly data, or that
+nothing marks as names, only leads to a question for the user. Lines above the heading are skipped only if they are
+evidently titles. Any other line that may be a title leads to a question too.
 
 A *figure* is a number, a date or a boolean. Text above a column of figures is the strongest sign of a header.
 """
@@ -20,6 +20,8 @@ from pynori.importer.tables.records import Record
 from pynori.importer.tables.values import MISSING
 
 _FIGURE = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*|(?i:true|false)")
+_COMMENT = re.compile(r"#+( |$)")
+_PLACEHOLDERS = MISSING | {"-", "--", "?", "n.a."}  # in place of a figure; no name of a column
 _YEAR = re.compile(r"(19|20)[0-9]{2}")
 _DATE = re.compile(r"[0-9]+([-./])[0-9]+\1[0-9]+|[0-9]{4}-[0-9]{2}")
 # Values that nobody uses as the name of a column.
@@ -159,13 +161,27 @@ def _has_gap(above: Record, below: Record) -> bool:
 
 
 def _is_title_evident(records: Sequence[Record], index: int) -> bool:
-    """Return whether the records before `index` are clearly titles: comments, set apart, or half empty."""
-    above = records[:index]
-    if all(title.text.startswith("#") for title in above) or _has_gap(above[-1], records[index]):
+    """Return whether the records before `index` can be neither the header nor rows."""
+    header = records[index]
+    titles = [title for title in records[:index] if not _COMMENT.match(title.text)]
+    if not titles:
         return True
-    return _has_names_over_figures(records[index:]) and all(
-        2 * _filled_count(title) <= _filled_count(records[index]) for title in above
-    )
+    if any(_name_count(title) for title in titles):
+        return False
+    if all(_filled_count(title) <= 1 for title in titles) and _has_gap(records[index - 1], header):
+        return True
+    if not _has_names_over_figures(records[index:]):
+        return False
+    if all(len(title.cells) <= 1 for title in titles):
+        return True
+    width = _filled_count(header)
+    return 2 * _name_count(header) > width and all(2 * _filled_count(title) <= width for title in titles)
+
+
+def _name_count(record: Record) -> int:
+    """Return how many cells of a line with separators are common names of columns."""
+    cells = [cell.strip() for cell in record.cells] if len(record.cells) > 1 else []
+    return sum(bool(_USUAL_NAME.fullmatch(cell) or _LIKELY_NAME.fullmatch(cell)) for cell in cells)
 
 
 def _figure_columns(records: Sequence[Record]) -> list[tuple[str, list[str]]]:
@@ -175,7 +191,7 @@ def _figure_columns(records: Sequence[Record]) -> list[tuple[str, list[str]]]:
     for top, *cells in zip(*rows, strict=True):
         values = [cell.strip() for cell in cells if cell.strip()]
         if 2 * sum(bool(_FIGURE.fullmatch(value)) for value in values) > len(values):
-            columns.append(("" if top.strip() in MISSING else top.strip(), values))
+            columns.append(("" if top.strip() in _PLACEHOLDERS else top.strip(), values))
     return columns
 
 

@@ -37,7 +37,8 @@ class Layout:
             if kind != UNUSED or "".join(cells).strip():
                 fields[name] = values_of(name, "text" if kind == UNUSED else kind, cells, whole)
         texts = dict(zip(map(id, whole), _nested(fields, whole) if is_marked else _objects(fields), strict=True))
-        return [_row(record, texts.get(id(record), "")) for record in records]
+        names = () if is_marked else tuple(self.columns)  # An empty cell of an export makes no field.
+        return [_row(record, texts.get(id(record), ""), names) for record in records]
 
     def _marked_values(self, name: str, kind: str, cells: Sequence[str], records: Sequence[Record]) -> list[str]:
         """Return the JSON of each cell of a table that `csv_cells` describes, or "" where the value is absent."""
@@ -112,10 +113,10 @@ def _nested(fields: dict[str, list[str]], records: Sequence[Record]) -> list[str
     return objects
 
 
-def _row(record: Record, text: str) -> Row:
+def _row(record: Record, text: str, names: Sequence[str]) -> Row:
     if record.problem:
         return text_row(record.line, record.text, record.problem)
     try:
-        return Row(record.line, text.encode(), "", record.text.encode(), cells=record.cells)
+        return Row(record.line, text.encode(), "", record.text.encode(), cells=record.cells, names=names)
     except UnicodeEncodeError:
         return text_row(record.line, record.text, UNDECODABLE)

@@ -35,7 +35,7 @@ _NAMES_SHOWN_MAX = 30
 
 
 class Table:
-    """Give the `batches` of records to `observe`, then ask for `layout`, `notes` and `rows`."""
+    """Give the `batches` of records to `observe`, then ask for `layout`, `facts` and `rows`."""
 
     def __init__(self, dialect: Dialect, heading: Heading, options: ImportOptions, is_workbook: bool = False) -> None:
         """Raises: BrokenFile when the heading is in doubt, or the options do not fit it."""
@@ -111,16 +111,24 @@ class Table:
         for batch in self.batches(records):
             yield from layout.rows(batch)
 
-    def notes(self) -> Iterator[str]:
-        """Yield what the user should know about the header and the columns."""
+    def doubt(self) -> str:
+        """Return the question about the first column whose values do not agree on a type, or ""."""
+        return next(filter(None, (survey.doubt() for survey in self._surveys if survey.name != self.id_field)), "")
+
+    def offers(self) -> Iterator[str]:
+        """Yield the options that would convert columns of strings."""
+        return filter(None, (survey.offer() for survey in self._surveys))
+
+    def facts(self) -> Iterator[str]:
+        """Yield how the header and the columns are read."""
         if self.heading.line > 1 and self._options.heading_line is None:
             yield f"The header is in line {self.heading.line}; the lines above it are skipped."
         for number, (written, survey) in enumerate(zip(self._written, self._surveys, strict=True), 1):
             if self.heading.line and survey.has_values and len(survey.name) > len(written):
                 why = "repeats a name" if written else "has no name"
-                yield f"Column {number} {why}, and becomes {excerpt(survey.name)}. For other names, use --columns."
-            if note := survey.note():
-                yield note
+                yield f"Column {number} {why}, and becomes {excerpt(survey.name)}."
+            if fact := survey.fact():
+                yield fact
 
     def _column_names(self, cells: Sequence[str]) -> list[str]:
         if not self._is_marked:
@@ -179,7 +187,8 @@ class Table:
         numbers = [column for column in self._surveys if column.kind == "number" and column.name != self.id_field]
         if self._options.decimal or any(column.has_decimal_point for column in numbers):
             return
-        if self.dialect.separator == ";" or any(column.fitting_decimals() == ["comma"] for column in self._surveys):
+        frees_comma = self.dialect.separator in ";\t|" and not self._is_marked
+        if frees_comma or any(column.fitting_decimals() == ["comma"] for column in self._surveys):
             for survey in numbers:
                 if survey.doubtful:
                     line, value = survey.doubtful

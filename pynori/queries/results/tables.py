@@ -9,6 +9,7 @@ at the end, only if the table would not be read back correctly without it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -26,6 +27,12 @@ Cells = dict[str, bytes]  # the JSON of each value by its column
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 LEFT_OUT: Final = frozenset((ID, "@change-vector", "@last-modified", "@flags", "@index-score"))  # of the metadata
 _KINDS_BY_START: Final = {b'"': "string", b"t": "boolean", b"f": "boolean", b"[": "nested", b"{": "nested"}
+# The JSON of values that an import changes in a plain table: words for booleans and for a row of totals, a number with
+# a typographic minus or an exponent, and strings with escapes, whose lines may look like rows.
+_MISREAD: Final = re.compile(
+    r'"(?:[tf]|WAHR|FALSCH|VRAI|FAUX|VERDADE\w+|VERO|FALSO|(?:ON)?WAAR|\u2212.*|.*\\.*)\s*"|[-0-9.]+[eE].*'
+    r'|"\W*(?i:grand total|totals?|sum|summe|gesamt)\W*"'
+)
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -97,11 +104,14 @@ class Columns:
                     f"a CSV stream can have at most {QUERY_CSV_COLUMNS_MAX} columns (QUERY_CSV_COLUMNS_MAX)"
                 )
         if not self._needs_mark and ID not in self._names:
-            self._needs_mark = not all(map(self._is_plain, cells, cells.values()))
+            is_blank = all(json == b"null" for json in cells.values())
+            self._needs_mark = is_blank or not all(map(self._is_plain, cells, cells.values()))
 
     def names(self, metadata_last: bool) -> list[str]:
         names = sorted(self._names, key=lambda name: (name != ID, metadata_last and name.startswith(METADATA)))
-        return [*names, ID] if self._needs_mark and not csv_cells.is_marked(names) else names
+        # Without a column of numbers or booleans, nothing tells the header from a row.
+        needs_mark = self._needs_mark or set(self._kinds.values()) == {"string"}
+        return [*names, ID] if needs_mark and not csv_cells.is_marked(names) else names
 
     def _is_plain(self, column: str, json: bytes) -> bool:
         """Return whether any reader of CSV understands a value and its column: no escape, path or second type."""
@@ -110,7 +120,7 @@ class Columns:
         if json == b"null":
             return True
         kind = _KINDS_BY_START.get(json[:1], "number")
-        if kind == "nested" or self._kinds.setdefault(column, kind) != kind:
+        if kind == "nested" or self._kinds.setdefault(column, kind) != kind or _MISREAD.fullmatch(json.decode()):
             return False
         return kind != "string" or not write_cell(json).startswith("'")
 
