@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 
 from pynori import errors
+from pynori.cluster.model import database_topology
 from pynori.cluster.model import database_topology as groups
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import history, is_deletion
@@ -406,7 +407,9 @@ def is_open_member(node):
 
 async def promote_while_down(api):
     await api.json("PUT", "/admin/databases/node?name=db&node=B&mentor=A", None, 201)
-    await api.json("POST", "/admin/databases/promote?name=db&node=B")
+    await api.json("POST", "/admin/databases/promote?name=db&node=B", None, 409)
+    # This is what a promotion leaves if the node stops just after it was last seen.
+    await api.server.state.records.change_topology("db", lambda known: database_topology.promote(known, "B"))
 
 
 async def name_as_member(api):

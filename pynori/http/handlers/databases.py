@@ -575,15 +575,10 @@ async def promote(request: Request) -> Response:
     state = request.server.state
     raft_index = state.raft_index
     if node not in Topology.of_record(stored).members:
-        _refuse_unreachable_members(request, [node])
+        if node in state.away():  # Clients would be sent to it.
+            raise Conflict(f"node {node} does not respond, so it cannot become a member. Start it first.")
         raft_index = await state.records.change_topology(name, lambda known: database_topology.promote(known, node))
     return changed_topology(request, name, raft_index, [])
-
-
-def _refuse_unreachable_members(request: Request, tags: list[str]) -> None:
-    """Raise Conflict if one of the nodes that are to become members does not respond. Clients would be sent to it."""
-    if unreachable := [tag for tag in tags if tag in request.server.state.away()]:
-        raise Conflict(f"node {', '.join(unreachable)} does not respond, so it cannot become a member. Start it first.")
 
 
 async def modify_topology(request: Request) -> Response:
@@ -593,9 +588,8 @@ async def modify_topology(request: Request) -> Response:
     before = Topology.of_record(named_record(request, name))
     state = request.server.state
     nodes = topology.nodes(state.topology)
-    wanted = database_topology.given(before, requested, nodes)
-    _refuse_unreachable_members(request, [tag for tag in wanted.members if tag not in before.members])
-    if dropped := [tag for tag in before.instances if tag not in wanted.instances]:
+    wanted = database_topology.given(before, requested, nodes).instances
+    if dropped := [tag for tag in before.instances if tag not in wanted]:
         await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
     try:
         raft_index = await state.records.change_topology(
