@@ -40,6 +40,7 @@ def test_a_client_and_its_preferred_node(person: Person, dead_url: str) -> None:
     expect(node_row(page, "B")).to_contain_text(re.compile("10[23] documents"))
     expect(node_row(page, "A")).to_contain_text("unreachable")
     scenario.start(1)
+    expect(node_row(page, "A")).to_contain_text("102 documents")  # until then, a new group would not prefer it
     me.sees_group("B member, A member")
 
     three = fail_under_saves(me)

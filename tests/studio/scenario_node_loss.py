@@ -3,6 +3,8 @@
 `ci/scenarios studio` runs this file.
 """
 
+import re
+
 from playwright.sync_api import expect
 
 from tests.studio.administering import node_row
@@ -48,7 +50,7 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
     person.open(3)
     scenario.kill(1, 2)
     spade = person.card("Spade")
-    expect(spade).to_contain_text("offline (not on this node)")
+    expect(spade).to_contain_text(re.compile("Spade is unavailable: it is only on node [AB], [AB]"))
     for tag in "AB":
         expect(spade).to_contain_text(f"{tag} does not respond", timeout=2 * WAIT_MS)
     check_accessibility(page, "databases-broken")
@@ -56,7 +58,7 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
         until(lambda database=database: serves_documents(scenario, database, "y/1"))
     person.create("ExtraThree", on="C")
     click(spade, "Spade")
-    expect(page.get_by_role("main")).to_contain_text("This database is not on this node")
+    expect(page.get_by_role("main")).to_contain_text("Spade is unavailable")
     check_accessibility(page, "elsewhere")
 
     page.go_back()

@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.studio.administering import fill, main, row
-from tests.studio.conftest import confirm, press, put_notes, visit
+from tests.studio.conftest import check_accessibility, confirm, press, put_notes, visit
 from tests.studio.operator_session import until
 from tests.studio.test_cluster_pages import cluster  # noqa: F401  (a fixture)
 from tests.system.scenarios.scenario import Scenario
@@ -39,3 +39,29 @@ def test_a_restore_is_refused_in_its_dialog_or_gets_all_copies(page: Page, clust
     expect(main(page)).to_contain_text("The database Copy was restored")
     until(lambda: sorted(cluster.group(1, "Copy")["Member"]) == ["A", "B", "C"])
     assert cluster.field(3, "Copy", "notes/1", "Text") == "kept"
+
+
+def test_a_dump_has_no_passwords_and_replaces_nothing_unasked(
+    page: Page, scenario: Scenario, db: str, tmp_path: Path
+) -> None:
+    put_notes(scenario, db, [("notes/1", {"Text": "exported"})])
+    visit(page, scenario.url(1), "databases/export", database=db)
+    fill(page, Encrypt_it_with_the_key=KEY)
+    with page.expect_download() as download, page.expect_request("**/smuggler/export") as request:
+        press(page, "Export a dump")
+    assert request.value.post_data_json["IncludeSecrets"] is False
+    download.value.save_as(dump := tmp_path / "notes.ravendbdump")
+    put_notes(scenario, db, [("notes/1", {"Text": "edited"})])
+
+    visit(page, scenario.url(1), "databases/import", database=db)
+    page.get_by_label("Drop or choose a file").set_input_files(dump)
+    page.get_by_label("Key, if the dump is encrypted").fill(KEY)
+    press(page, "Import")
+    expect(main(page).get_by_role("alert").filter(has_text="notes/1")).to_contain_text('Tick "Replace documents')
+    expect(main(page)).not_to_contain_text("stays in the database")
+    assert scenario.field(1, db, "notes/1", "Text") == "edited"
+    check_accessibility(page, "dump-refused")
+    page.get_by_label("Replace documents and definitions that differ").check()
+    press(page, "Import")
+    expect(main(page)).to_contain_text("Imported 1 document")
+    assert scenario.field(1, db, "notes/1", "Text") == "exported"

@@ -23,6 +23,8 @@ const NOUNS: Record<string, string> = {
   Tombstones: "deletion",
 };
 
+const REPLACE = "Replace documents and definitions that differ";
+
 interface Preview {
   Collections: Record<string, { Count: number; Documents: JsonObject[] }>;
   Indexes: string[];
@@ -144,7 +146,7 @@ export function DumpImport({ database, file }: { database: string; file: File })
         are already here.
       </p>
       <Field
-        label="Replace documents and definitions that differ"
+        label={REPLACE}
         type="checkbox"
         hint="Without this, a dump that would replace any is refused, and nothing is stored."
         value={replaces}
@@ -158,6 +160,7 @@ export function DumpImport({ database, file }: { database: string; file: File })
         callOf={callOf}
         disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES && !key.trim()}
         onResult={setImported}
+        describeClash={(error) => error.replace("Use --replace", `Tick "${REPLACE}"`)}
       />
       {imported ? (
         <Result imported={imported} />

@@ -18,9 +18,11 @@ interface Props<Result> {
   onResult: (result?: Result) => void;
   /** Takes over the error of a file that the server has refused, by returning true. */
   onRefusal?: (error: string) => boolean;
+  /** Rewords the error of a file that was refused as a whole, because it would replace something. */
+  describeClash?: (error: string) => string;
 }
 
-export function Run<Result>({ database, callOf, disabled, onResult, onRefusal }: Props<Result>) {
+export function Run<Result>({ database, callOf, disabled, onResult, onRefusal, describeClash }: Props<Result>) {
   const [state, setState] = useState<{ isBusy?: boolean; id?: number; error?: string }>({});
   const isRunning = useRef(false); // A second click may come before the state is rendered.
   async function start() {
@@ -36,11 +38,9 @@ export function Run<Result>({ database, callOf, disabled, onResult, onRefusal }:
     removeEventListener("beforeunload", hold);
     clearTimeout(timer);
     const isRefused = error && status === 400 && onRefusal?.(error);
-    setState(
-      error && !isRefused
-        ? { error: `${error}\nWhatever the import had stored until then stays in the database.` }
-        : {},
-    );
+    if (!error || isRefused) setState({});
+    else if (status === 409 && describeClash) setState({ error: describeClash(error) });
+    else setState({ error: `${error}\nWhatever the import had stored until then stays in the database.` });
     onResult(value);
     isRunning.current = false;
   }
