@@ -206,7 +206,7 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
         for instance in (a, b):
             instance.becomes(lambda instance=instance: numbers(instance), {1: 6, 2: 5, 4: 4}, 90)
             instance.becomes(lambda instance=instance: instance.ask("GET", "~/stats")["CountOfConflicts"], 0)
-        scenario.command(1, "backup", f"{scenario.url(1)}/Shop", scenario.backups)
+        scenario.command(1, "backup", f"{scenario.url(1)}/Shop", scenario.backups, "--include-secrets")
         scenario.command(1, "restore", max(scenario.backups.rglob("*.*")), f"{scenario.url(1)}/Trial")
         assert not scenario.failures
         trial = Target(scenario.url(1), "Trial", postgresql)

@@ -134,7 +134,7 @@ def test_a_restart_a_trial_restore_and_a_dump(serve, command_line, table, tmp_pa
             assert Db(server.url, name, create=False).stats()["State"] == "Disabled"
         assert numbers(table) == [5]
 
-        assert command_line("backup", db.url, str(tmp_path / "last")).returncode == 0
+        assert command_line("backup", db.url, str(tmp_path / "last"), "--include-secrets").returncode == 0
         db.close()
         backup = next((tmp_path / "last").rglob("*.pynori-full-backup"))
         assert command_line("restore", str(backup), f"{server.url}/Successor").returncode == 0
