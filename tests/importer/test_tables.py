@@ -101,6 +101,8 @@ def test_a_first_row_that_is_like_the_others_gets_a_question(text: str) -> None:
     [
         "Vorname,Post\nAda,ada@example.org\nBob,bob@example.org\n",
         "fruit,colour\nApple,Red\nLime,Green\n",
+        "who\nold 1\nold 2\n",
+        "fruit,skin_colour\napple,red\nlime,green\n",
         "Name,Type\nAda,Type\nBob,Other\n",
         "Item,FY2024\nTea,FY2025\nMilk,FY2026\n",
     ],

@@ -243,4 +243,7 @@ def _evidence_in_text(records: Sequence[Record]) -> set[str]:
             evidence.add("row")  # a survey may repeat the name of a column in it, but as its only value
     has_likely_name = _LIKELY_NAME.fullmatch(tops[0]) and all(row[0] != tops[0] for row in rows)
     are_letters = all(re.fullmatch(r"[a-z]?(_[0-9])?", top) for top in tops)
-    return {"header"} if has_likely_name or are_letters else evidence
+    if has_likely_name or are_letters:
+        return {"header"}
+    are_identifiers = all(top.isidentifier() and top[0].islower() for top in tops if top)
+    return evidence or ({"header"} if are_identifiers else set())

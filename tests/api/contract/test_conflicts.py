@@ -116,6 +116,16 @@ def test_a_folder_with_conflicts_refuses_such_reads_too(tmp_path, is_joined):
         check_reads_are_whole_or_refused(strict, lenient)
 
 
+def test_the_query_subcommand_has_the_option_that_the_error_names(tmp_path):
+    import_versions(tmp_path, VERSIONS, "--folder", str(tmp_path / "db"), "--create")
+    with pynori.open(tmp_path / "db") as db:
+        db.collection("People").put({"n": 1})
+    words = ["query", str(tmp_path / "db"), "from People"]
+    refused, partial = (CliRunner().invoke(cli, words + option) for option in ([], ["--allow-partial"]))
+    assert refused.exit_code != 0 and "allow_partial" in refused.output
+    assert partial.exit_code == 0 and "1 result" in partial.output
+
+
 @pytest.mark.parametrize("is_joined", [False, True])
 def test_the_conflicts_of_a_folder_are_resolved(tmp_path, is_joined):
     import_versions(tmp_path, VERSIONS, "--folder", str(tmp_path / "db"), "--create")
