@@ -25,7 +25,7 @@ def test_the_page(place: str, url: str, tmp_path: Path, monkeypatch: pytest.Monk
         if kind == "python":
             exec(block if place == "folder" else block.replace('"shop"', repr(url)), names)
         elif place == "folder":
-            for line in block.replace("http://127.0.0.1:8080/Shop", url).splitlines():
+            for line in block.replace("http://127.0.0.1:8080/Shop", f"{url}-copy").splitlines():
                 run_verb(*shlex.split(re.sub(r" > [\w.]+$", "", line))[1:])
     names["db"].close()
 

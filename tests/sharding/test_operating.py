@@ -84,14 +84,14 @@ def test_a_dry_run_follows_the_lock_of_a_database(cluster, plain):
     def lock(mode):
         plain.server.ask("POST", "/admin/databases/set-lock", {"DatabaseNames": [plain.name], "Mode": mode})
 
-    assert run("remove-node", plain.name, "B", "--dry-run") == (
-        0,
-        f"would do nothing: node B has no copy of {plain.name}\n",
-    )
+    missing = (5, f"pynori: node B has no copy of {plain.name}\n")
+    assert run("remove-node", plain.name, "B", "--dry-run") == run("remove-node", plain.name, "B") == missing
     lock("PreventDeletesError")
     refusal = run("delete", plain.name)
     assert refusal[0]
-    assert run("delete", plain.name, "--dry-run") == run("remove-node", plain.name, "A", "--dry-run") == refusal
+    assert run("delete", plain.name, "--dry-run") == refusal
+    only_copy = run("remove-node", plain.name, "A")
+    assert only_copy[0] and run("remove-node", plain.name, "A", "--dry-run") == only_copy
     lock("PreventDeletesIgnore")
     assert "would do nothing" in run("delete", plain.name, "--dry-run")[1]
     assert "nothing was deleted" in run("delete", plain.name)[1]
