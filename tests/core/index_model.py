@@ -96,7 +96,7 @@ class IndexModel:
             if kind == "prefix":
                 return value.startswith(text)
             if kind == "suffix":
-                return value.endswith(text)
+                return value.endswith(text) or len(value.encode()) > 512  # the end of a cut text is not known
             if kind == "contains":
                 return text in value
             return fnmatch.fnmatchcase(value, text.replace("[", "[[]"))

@@ -104,11 +104,11 @@ def compare_texts(rng: random.Random, model: IndexModel, snapshot: IndexSnapshot
         text = rng.choice(["a", "A", "b", "Ä", "el", "x", "q", ""])
         if kind == "wildcard":
             text = rng.choice(["a*", "*b", "?b*", "*", "x?y", "ÄP*"])
-        if kind == "suffix" and text == "q":
-            continue  # of a text that was cut only the beginning is known
         expected = model.text(field, kind, text)
         assert list(getattr(snapshot, kind)(field, text)) == expected, (kind, text)
         assert list(getattr(snapshot, kind)(field, text, within=some)) == [entry for entry in expected if entry in some]
+    cut = model.where(field, lambda value: isinstance(value, str) and len(value.encode()) > 512)
+    assert list(snapshot.cut(field)) == cut
     expected = model.where(field, lambda value: isinstance(value, str) and len(value) == 2)
     assert list(snapshot.terms_matching(field, lambda text: len(text) == 2)) == expected
 

@@ -431,7 +431,13 @@ class IndexSnapshot:
 
     def prefix(self, field: int, text: str, *, within: Matches | None = None) -> Matches: ...
     def suffix(self, field: int, text: str, *, within: Matches | None = None) -> Matches:
-        """Looks at every string term of the field; so do contains, wildcard and terms_matching."""
+        """Looks at every string term of the field; so do contains, wildcard and terms_matching.
+
+        The result includes all entries that `cut` finds, since the index does not have the end of their text.
+        """
+
+    def cut(self, field: int, *, within: Matches | None = None) -> Matches:
+        """The entries with a term that has only the beginning of its text. `equal` still tells such texts apart."""
 
     def contains(self, field: int, text: str, *, within: Matches | None = None) -> Matches: ...
     def wildcard(self, field: int, pattern: str, *, within: Matches | None = None) -> Matches:

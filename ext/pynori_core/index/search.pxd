@@ -22,10 +22,11 @@ cdef struct Interval:                  # terms t with low <= t < high
 
 cdef enum TextTest:
     TEXT_ANY = 0
-    TEXT_SUFFIX = 1
+    TEXT_SUFFIX = 1                    # A term that is cut passes too: only its document can tell.
     TEXT_CONTAINS = 2
     TEXT_WILDCARD = 3                  # `*` any text, `?` one character
     TEXT_WITHIN = 4                    # of terms that are no strings: the text lies in `other`
+    TEXT_CUT = 5                       # the term has only the beginning of its text
 
 cdef enum Reach:                       # what reach_search finds beyond the interval
     REACH_OWN = 0                      # nothing

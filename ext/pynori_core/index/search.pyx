@@ -181,6 +181,10 @@ cdef bint text_matches(const TermTest* test, const uint8_t* term, size_t size) n
         return True
     if test.text_test == TEXT_WITHIN:
         return interval_has(&test.other, text, term_written(term, size, test.lower, text))
+    if test.text_test == TEXT_CUT:
+        return term_is_cut(term, size)
+    if test.text_test == TEXT_SUFFIX and term_is_cut(term, size):
+        return True
     text_size = term_compared_text(term, size, test.lower, text)
     if test.text_test == TEXT_WILDCARD:
         return wildcard(test.text, test.text_size, text, text_size)

@@ -244,6 +244,9 @@ cdef class IndexSnapshot:
     def suffix(self, uint32_t field, str text not None, *, Matches within=None):
         return text_search(self, field, TEXT_SUFFIX, text, "", within)
 
+    def cut(self, uint32_t field, *, Matches within=None):
+        return text_search(self, field, TEXT_CUT, "", "", within)
+
     def contains(self, uint32_t field, str text not None, *, Matches within=None):
         return text_search(self, field, TEXT_CONTAINS, text, "", within)
 

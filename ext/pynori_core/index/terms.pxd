@@ -42,6 +42,8 @@ cdef size_t term_prefix(const uint8_t* text, size_t size, bint lower, uint8_t* o
 cdef size_t term_text(const uint8_t* term, size_t size, uint8_t* out) noexcept nogil
 # The string term of the text of a term that is no string; its size.
 cdef size_t term_written(const uint8_t* term, size_t size, bint lower, uint8_t* out) noexcept nogil
+# Whether a term has only the beginning of its text, and a hash.
+cdef bint term_is_cut(const uint8_t* term, size_t size) noexcept nogil
 # The double of a number term.
 cdef double term_double(const uint8_t* term) noexcept nogil
 # Size of the term at the beginning of these bytes, which may go on behind it; 0: they begin with none.

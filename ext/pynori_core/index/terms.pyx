@@ -233,6 +233,15 @@ cdef size_t term_size(const uint8_t* data, size_t size) noexcept nogil:
     return 0
 
 
+cdef bint term_is_cut(const uint8_t* term, size_t size) noexcept nogil:
+    cdef size_t index = 1
+    if size <= TERM_TEXT_MAX:
+        return False
+    while index < size - CUT_HASH_SIZE - 3:
+        index += 2 if term[index] == ESCAPE else 1
+    return term[index] == ESCAPE and term[index + 1] == ESCAPED_CUT and index == size - CUT_HASH_SIZE - 3
+
+
 cdef double term_double(const uint8_t* term) noexcept nogil:
     cdef uint64_t bits = load64_be(term + 1)
     bits = bits & ~(<uint64_t>1 << 63) if bits >> 63 else ~bits

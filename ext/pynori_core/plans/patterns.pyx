@@ -11,8 +11,8 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, trailing_zeros64
 from pynori_core.index cimport (
-    TERM_FALSE, TERM_ROOM, Block, IndexTrees, Interval, block_at, interval_field, key_has_field, term_text, trees_step,
-    walk_seek,
+    TERM_FALSE, TERM_ROOM, Block, IndexTrees, Interval, block_at, interval_field, key_has_field, term_is_cut, term_text,
+    trees_step, walk_seek,
 )
 from pynori_core.trees cimport Cursor, cursor_next
 
@@ -40,6 +40,8 @@ cdef int pattern_add(IndexTrees* trees, const Node* node, EntrySet* out) noexcep
     interval.low[0] = TERM_FALSE
     code = walk_seek(trees, &cursor, node.field, &interval)
     while code == OK and key_has_field(cursor.key, cursor.key_size, node.field) and cursor.key[2] < interval.high[0]:
+        if term_is_cut(cursor.key + 2, cursor.key_size - 10):
+            return E_BUSY              # only the document has the whole text
         code = automaton_run(<const Automaton*>node.automaton, text,
                              term_text(cursor.key + 2, cursor.key_size - 10, text))
         if code == OK:

@@ -15,10 +15,10 @@ from pynori_core.base cimport (
     E_BUSY, E_NOT_FOUND, OK, compare_bytes, load32, load64, load64_be, trailing_zeros64, unlikely,
 )
 from pynori_core.index cimport (
-    COLUMN_ENTRIES, COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, TEXT_SUFFIX, Block, Column, IdList, IndexTrees,
-    Interval, TermTest, block_open, column_open, column_read, entry_collect, ids_init, ids_release, interval_equal,
-    key_has_field, out_of_memory, reach_next, search_test, term_prefix64, tests_by_column, trees_corrupt, trees_in_time,
-    trees_step, walk_inside, walk_seek,
+    COLUMN_ENTRIES, COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, TEXT_CUT, TEXT_SUFFIX, Block, Column, IdList,
+    IndexTrees, Interval, TermTest, block_open, column_open, column_read, entry_collect, ids_init, ids_release,
+    interval_equal, key_has_field, out_of_memory, reach_next, search_test, term_prefix64, tests_by_column,
+    trees_corrupt, trees_in_time, trees_step, walk_inside, walk_seek,
 )
 from pynori_core.storage cimport PAGE_SIZE, LeafEntry
 from pynori_core.trees cimport (
@@ -110,8 +110,21 @@ cdef int texts_add(IndexTrees* trees, const TermTest* test, const EntrySet* with
         code = set_slice(trees, within, 0, UINT64_MAX, &among)
     code = code or search_test(trees, test, among.ids, among.count, &found.list)
     ids_release(&among)
+    if code == OK and test.text_test == TEXT_SUFFIX and found.list.count:
+        code = check_uncut(trees, test, &found.list)
     set_add_all(out, &found)
     set_clear(&found)
+    return code
+
+
+cdef int check_uncut(IndexTrees* trees, const TermTest* test, const IdList* found) noexcept nogil:
+    """Give up with E_BUSY if one of the entries has a term that is cut, since its document must be read."""
+    cdef TermTest cut_test = test[0]
+    cdef IdList cut
+    cut_test.text_test = TEXT_CUT
+    ids_init(&cut)
+    cdef int code = search_test(trees, &cut_test, found.ids, found.count, &cut) or (E_BUSY if cut.count else OK)
+    ids_release(&cut)
     return code
 
 

@@ -9,8 +9,8 @@ from pynori_core.documents cimport Text, identifier_key
 from pynori_core.encoding cimport FIELD_STRING, FieldValue
 from pynori_core.index cimport (
     REACH_BOTH, REACH_ELSE, REACH_OWN, REACH_WRITTEN, TERM_NULL, TERM_ROOM, TERM_STRING, TEXT_SUFFIX, Interval,
-    TermTest, bound_beginning, bound_range, bound_terms, flags_lower, interval_field, term_of_value, term_time,
-    term_written, test_begin, text_matches,
+    TermTest, bound_beginning, bound_range, bound_terms, flags_lower, interval_field, term_is_cut, term_of_value,
+    term_time, term_written, test_begin, text_matches,
 )
 
 cdef enum Verdict:                     # `and` takes the least, and `or` the greatest
@@ -173,6 +173,8 @@ cdef uint8_t term_verdict(const Node* leaf, const uint8_t* term, size_t size) no
         is_inside = is_within(&test.interval, string, term_written(term, size, test.lower, string))
     else:
         is_inside = is_within(&test.interval, term, size)
+    if is_inside and test.text_test == TEXT_SUFFIX and term_is_cut(term, size):
+        return MAYBE
     if is_inside:
         return YES if text_matches(test, term, size) else NO
     if test.reach == REACH_OWN or test.reach == REACH_WRITTEN or not is_within(&test.other, term, size):

@@ -26,6 +26,7 @@ from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.found import Found
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
+from pynori.queries.match.long_texts import LongTexts
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler, is_intersection, require
 from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
@@ -128,7 +129,8 @@ class IndexedQuery:
         index = self.view.snapshot
         vectors = Vectors(index, self.names, self.values, self.words, self.view.embedder, self.view.vector_defaults)
         digits = None if self.view.reduced else Digits(index, self.documents, self.values)
-        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns, vectors, digits)
+        checks = (LongTexts(self.view, self.documents), digits)
+        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns, vectors, *checks)
 
     @cached_property
     def orderer(self) -> Orderer:

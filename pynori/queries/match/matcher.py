@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from pynori_core.index import Matches
@@ -22,6 +23,7 @@ from pynori.queries.match import fulltext, ids
 from pynori.queries.match.digits import Digits, long_numbers
 from pynori.queries.match.entries import NOTHING
 from pynori.queries.match.fulltext import FullText
+from pynori.queries.match.long_texts import LongTexts
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
 from pynori.queries.match.vectors import Vectors, searches_vectors
@@ -61,10 +63,12 @@ class Matcher:
 
     def __init__(
         self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText,
-        places: Callable[[], Places], patterns: RegularExpressions, vectors: Vectors, digits: Digits | None = None,
+        places: Callable[[], Places], patterns: RegularExpressions, vectors: Vectors, long_texts: LongTexts,
+        digits: Digits | None = None,
     ) -> None:  # fmt: skip
         """`digits` checks long numbers against the documents. It is None if the entries are not documents."""
         self._digits = digits
+        self._long_texts = long_texts
         self._is_verbatim = False  # within verbatim()
         self._snapshot = snapshot
         self._names = names
@@ -339,13 +343,19 @@ class Matcher:
         field = self._field(call.arguments[0], exact)
         if field is None:
             return NOTHING
-        return self._snapshot.suffix(field.number, lower(text) if field.text else text, within=within)
+        end = text if field.exact and not field.text else lower(text)
+        found = self._snapshot.suffix(field.number, end, within=within)
+        return self._long_texts.corrected(found, field, within, lambda texts: any(each.endswith(end) for each in texts))
 
     def _regex(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         if is_id(call.arguments[0]):
             return self._patterns.matching_ids(self._text(call), self._everything(within))
         field = self._field(call.arguments[0], exact)
-        return NOTHING if field is None else self._patterns.matching(field, self._text(call), within)
+        if field is None:
+            return NOTHING
+        pattern = self._text(call)
+        found = self._patterns.matching(field, pattern, within)
+        return self._long_texts.corrected(found, field, within, partial(self._patterns.occurs, field, pattern))
 
     def _text(self, call: Call) -> str:
         return self._values.text(call.arguments[1], f"the string of {call.name}()")

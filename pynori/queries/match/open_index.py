@@ -78,7 +78,7 @@ class OpenIndex(Locked):
     def is_auto(self) -> bool:
         return self._index.is_auto
 
-    def view(self, snapshot: IndexSnapshot, omitted_count: int = 0) -> IndexView:
+    def view(self, snapshot: IndexSnapshot, omitted_count: int = 0, is_stale: bool = False) -> IndexView:
         """Return an IndexView of a snapshot of the index."""
         index = self._index
         return IndexView(
@@ -93,6 +93,7 @@ class OpenIndex(Locked):
             index.settings.vector_defaults,
             self.stores_beside_results,
             omitted_count,
+            is_stale,
         )
 
     def _analyzer(self, field: str) -> Analyzer:

@@ -34,8 +34,15 @@ class RegularExpressions:
 
     def matching(self, field: IndexField, pattern: str, within: Matches | None) -> Matches:
         """Entries of `within` with a term that the pattern fits. Raises InvalidQuery if it is not valid."""
-        choose = partial(self._find, pattern if field.exact else IGNORE_CASE + pattern)
+        choose = self._chooser(field, pattern)
         return self._snapshot.terms_chosen(field.number, choose, QUERY_PATTERN_TERMS_STEP, within=within)
+
+    def occurs(self, field: IndexField, pattern: str, texts: Sequence[str]) -> bool:
+        """Whether the pattern fits one of some texts of a field."""
+        return any(self._chooser(field, pattern)(texts))
+
+    def _chooser(self, field: IndexField, pattern: str) -> Callable[[Sequence[str]], Sequence[bool]]:
+        return partial(self._find, pattern if field.exact else IGNORE_CASE + pattern)
 
     def matching_ids(self, pattern: str, within: Matches) -> Matches:
         """Entries of `within` whose document has an id that the pattern fits."""

@@ -37,3 +37,4 @@ class IndexView(msgspec.Struct, frozen=True):
     vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # minimum similarity, and candidates
     stores_beside_results: bool = False  # its groups may have stored dynamic fields, which are not in their JSON
     omitted_count: int = 0  # as in `Moment`
+    is_stale: bool = False  # likewise

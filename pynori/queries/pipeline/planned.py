@@ -233,7 +233,9 @@ class PlannedQuery:
         index = pipeline.index
         if shape.options.requires_all:
             require_all(self.plan, None if index is None else index.index, documents, moment)
-        view = None if moment is None or index is None else index.view(moment.entries, moment.omitted_count)
+        view = None
+        if moment is not None and index is not None:
+            view = index.view(moment.entries, moment.omitted_count, moment.is_stale)
         last_etag = documents.counts()[2] if moment is None else moment.last_etag
         etag = self._result_etag(pipeline, last_etag, moment)
         is_stale = moment is not None and moment.is_stale

@@ -19,6 +19,7 @@ from pynori.limits import QUERY_SORT_VALUES_MAX
 from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import NOTHING, Column, Ids
 from pynori.queries.match.found import Found
+from pynori.queries.match.long_texts import LongTexts
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.order import HAS_NUMBERS, Orderer, has_high_nulls, is_field, is_sorted_by_index, key_of
 from pynori.queries.match.vectors import searches_vectors
@@ -103,8 +104,8 @@ class ShardQuery(AskingQuery):
         index = self.view.snapshot
         vectors = ShardVectors(self._statistics, self.view, self.names, self.values, self.words)
         digits = None if self.view.reduced else Digits(index, self.documents, self.values)
-        arguments = (index, self.names, self.values, self.words, self._places, self._patterns, vectors, digits)
-        return ShardMatcher(self._statistics, self.words, *arguments)
+        arguments = (index, self.names, self.values, self.words, self._places, self._patterns, vectors)
+        return ShardMatcher(self._statistics, self.words, *arguments, LongTexts(self.view, self.documents), digits)
 
     @cached_property
     def orderer(self) -> ShardOrderer:

@@ -168,7 +168,7 @@ def _partial_result(
 ) -> tuple[Source, Iterator[Batch]]:
     """Return the source of a moment, and its rows, which are read as they are taken."""
     index = OpenIndex(index_source.found)
-    view = index.view(moment.entries)
+    view = index.view(moment.entries, is_stale=moment.is_stale)
     definition = index.index.definition
     source = Source(
         definition.name,
