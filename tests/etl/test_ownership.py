@@ -26,13 +26,14 @@ def etl(db, action, *words, script=None):
     return CliRunner().invoke(command, [action, db.url, "task", *words, *options], input=script)
 
 
-def test_a_database_with_other_documents_is_refused_and_old_deletions_are_not_sent(db, new_db):
+def test_a_database_with_other_documents_is_refused_until_the_task_may_replace_them(db, new_db):
     target = new_db()
     for database, owner in (db, "source"), (target, "target"):
         database.put_all({f"orders/{number}": {"owner": owner} for number in (1, 2, 3)})
+    target.put("orders/4", owner="target")
     db.delete("orders/2")
     refused = etl(db, "create", "--to", target.url)
-    assert refused.exit_code == exit_codes.CONFLICT and "3 documents" in refused.output
+    assert refused.exit_code == exit_codes.CONFLICT and "4 documents" in refused.output
     assert "--replace" in refused.output and not db.call("GET", "/tasks")["OngoingTasks"]
 
     assert etl(db, "create", "--to", target.url, "--replace", "--disabled").exit_code == 0
@@ -40,7 +41,36 @@ def test_a_database_with_other_documents_is_refused_and_old_deletions_are_not_se
     for action in ("enable", "reset"):
         assert etl(db, action).exit_code == 0
         db.settle()
-        assert target.documents() == {"orders/1": {"owner": "source"}, "orders/2": {"owner": "target"}}
+        assert target.documents() == {"orders/1": {"owner": "source"}, "orders/4": {"owner": "target"}}
+
+
+def test_old_deletions_are_sent_only_once_the_task_may_replace(db, new_db):
+    target = new_db()
+    db.put_all({"orders/1": {}, "orders/2": {}})
+    db.delete("orders/2")
+    assert etl(db, "create", "--to", target.url).exit_code == 0
+    db.settle()
+    target.put("orders/2")
+    assert etl(db, "reset").exit_code == 0
+    db.put("orders/3")
+    wait_until(lambda: "orders/3" in target.documents())
+    assert "orders/2" in target.documents()
+    assert etl(db, "update", "--replace").exit_code == etl(db, "reset").exit_code == 0
+    wait_until(lambda: sorted(target.documents()) == ["orders/1", "orders/3"])
+
+
+@pytest.mark.parametrize("is_from_ravendb_client", [False, True])
+def test_a_recreated_task_sends_the_deletions_that_it_has_missed(db, new_db, is_from_ravendb_client):
+    target = new_db()
+    db.put_all({"orders/1": {}, "orders/2": {}})
+    assert etl(db, "create", "--to", target.url).exit_code == 0
+    db.settle()
+    assert etl(db, "remove").exit_code == 0
+    db.delete("orders/2")
+    string = {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}
+    db.define(string, "", replace=not is_from_ravendb_client, owns_all=is_from_ravendb_client)
+    db.settle()
+    assert list(target.documents()) == ["orders/1"]
 
 
 def test_a_collection_that_appears_later_is_checked_too(db, new_db):

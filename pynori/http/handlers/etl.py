@@ -160,7 +160,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any]) -> Respo
     _refuse_taken_name(record, task["Name"], replaced_id)
     if connection_string := kind.connection_string(record, task):
         await check_target(request, kind, task | steering_in(record), connection_string)
-    if not replaced_id and isinstance(kind, OutgoingKind):
+    if not replaced_id and isinstance(kind, OutgoingKind) and choices.records_ownership and not choices.replaces:
         task[SINCE] = await _present_vector(request)
     return await tasks.define(request, task_type(kind.name), task, prepare)
 

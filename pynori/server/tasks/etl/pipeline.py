@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 # discarded the failures, and for the latest retries of a single document its id, by the number of that retry.
 GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = "Generations", "Retries", "Discards", "RetriedIds"
 OWNED: Final = "Owned"  # what the task may replace and delete; see `etl/ownership.py`
-SINCE: Final = "Since"  # the change vector of the database when the task was created
+SINCE: Final = "Since"  # the database's change vector when the task was created, if it skips older deletions
 STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, SINCE)
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 

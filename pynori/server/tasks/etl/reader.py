@@ -49,7 +49,9 @@ class BatchReader:
         self.position = Position.of(writer.progress.position, self._database)  # where the next batch begins
         # The deletions that this covers are older than the task. An instance that lacks one of them may yet send its
         # document, so that deletion has to count as new.
-        self.since = received_part(writer.progress.position.get(SINCE, pipeline.task.get(SINCE) or ""), self._database)
+        self.since = ""
+        if task_since := pipeline.task.get(SINCE):
+            self.since = received_part(writer.progress.position.get(SINCE, task_since), self._database)
         self._follower = Follower(
             self._database, f"{pipeline.key}/read", self.position.etag, sees_deletions=False, in_thread=True
         )

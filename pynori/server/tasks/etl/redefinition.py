@@ -66,7 +66,7 @@ def steering_of_changed(
         for name in kind.pipeline_names(task)
     }
     if SINCE in earlier:
-        steering[SINCE] = earlier[SINCE]
+        steering[SINCE] = "" if choices.replaces else earlier[SINCE]
 
     owned = earlier.get(OWNED)
     if kind is not CDC_SINK and choices.records_ownership:
