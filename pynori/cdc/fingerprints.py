@@ -52,8 +52,15 @@ UNION ALL
 SELECT whole, NULL, concat(attrelid, ' ', attnum) FROM parts JOIN pg_type t ON t.oid = part
 JOIN pg_attribute ON attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped
 """
-_ABSENT = ("", "")  # in the place of the digests of a column
 _HAS_ROWS = "SELECT bool_or(pg_relation_size(relid) > 0) FROM pg_partition_tree($1::oid)"
+
+
+class ScriptColumn(msgspec.Struct, array_like=True, frozen=True):
+    """Digests of a column that only scripts read. They are kept apart, since a script may change without a reload."""
+
+    definition: str
+    versions: str
+    labels: tuple[int, str]
 
 
 class Fingerprint(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
@@ -64,8 +71,7 @@ class Fingerprint(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=Tr
     partitions: tuple[int, str]
     files: str
     columns: str
-    # By the name of each column that only scripts read: digests of its definition and of its versions.
-    script_columns: dict[str, tuple[str, str]] = {}
+    script_columns: dict[str, ScriptColumn] = {}  # by name
 
 
 class _Storage(msgspec.Struct, array_like=True, frozen=True):
@@ -84,6 +90,17 @@ class _TypeParts(NamedTuple):
     fields: list[str]  # of composite types
 
 
+class _ObservedColumn(NamedTuple):
+    """What the catalog says now of a column that only scripts read."""
+
+    definition: str
+    versions: str
+    labels: Mapping[int, str]
+
+
+_ABSENT = _ObservedColumn("", "", {})  # stands for a column that the table lacks
+
+
 @dataclass(frozen=True, slots=True)
 class Observation:
     """What the catalog says of one mapped table now."""
@@ -94,7 +111,7 @@ class Observation:
     files: str
     columns: str
     may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
-    script_columns: dict[str, tuple[str, str]]  # as in `Fingerprint`; a column that the table lacks has `_ABSENT`
+    script_columns: Mapping[str, _ObservedColumn]  # by name
     reads_any_column: bool  # a script does not say which columns it reads
 
     def fingerprint(self) -> Fingerprint:
@@ -103,18 +120,21 @@ class Observation:
         The highest oids of enum labels and partitions are included. A later comparison can then tell new labels and
         partitions, which may be harmless, from changes to the known ones.
         """
-        last_label, last_partition = max(self.labels, default=0), max(self.partitions, default=0)
-        labels = last_label, self._labels_digest(last_label)
+        last_partition = max(self.partitions, default=0)
         partitions = last_partition, self._partitions_digest(last_partition)
-        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, self.script_columns)
+        script_columns = {
+            name: ScriptColumn(column.definition, column.versions, _labels_fingerprint(column.labels))
+            for name, column in self.script_columns.items()
+        }
+        labels = _labels_fingerprint(self.labels)
+        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, script_columns)
 
     def why_changed(self, session: Session, before: Fingerprint) -> str:
         """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
         if self.definition != before.definition:
             return "its columns, the tables that inherit from it, or its publication have changed"
-        last_label, labels_digest = before.labels
         last_partition, partitions_digest = before.partitions
-        if self._labels_digest(last_label) != labels_digest:
+        if _has_renamed_label(self.labels, before.labels):
             return "a value of an enum has been renamed"
         if self._partitions_digest(last_partition) != partitions_digest:
             return "a partition has been attached, detached, dropped, truncated or rewritten"
@@ -123,15 +143,14 @@ class Observation:
                 return "a partition has been attached"
         # VACUUM FULL changes only the file, and SET NOT NULL only the column.
         is_suspect = self.columns != before.columns or self.may_be_unlogged
-        for name, (definition, versions) in before.script_columns.items():
+        for name, earlier in before.script_columns.items():
             present = self.script_columns.get(name, _ABSENT if self.reads_any_column else None)
-            if present is not None and present[0] != definition:
+            if present is None:  # no script reads it any more
+                continue
+            if present.definition != earlier.definition or _has_renamed_label(present.labels, earlier.labels):
                 return f"the column '{name}', which a script reads, has changed"
-            is_suspect |= present is not None and present[1] != versions
+            is_suspect |= present.versions != earlier.versions
         return "it has been rewritten" if self.files != before.files and is_suspect else ""
-
-    def _labels_digest(self, last_oid: int) -> str:
-        return _digest(sorted((oid, version) for oid, version in self.labels.items() if oid <= last_oid))
 
     def _partitions_digest(self, last_oid: int) -> str:
         known = sorted(oid for oid in self.partitions if oid <= last_oid)
@@ -178,15 +197,14 @@ def _observation(
     script_columns = dict.fromkeys(sorted((table.script_names or set()).difference(names)), _ABSENT)
     for column in scripted:
         expressions = [stored.expressions.get(column.name) for stored in published.values()]
-        script_columns[column.name] = (
+        script_columns[column.name] = _ObservedColumn(
             _digest([column.number, column.type_oid, sorted(types[column.type_oid].fields), expressions]),
             _digest([stored.columns.get(column.name) for stored in published.values()]),
+            types[column.type_oid].labels,
         )
     return Observation(
         definition=_digest(definition),
-        labels={
-            oid: version for column in (*columns, *scripted) for oid, version in types[column.type_oid].labels.items()
-        },
+        labels={oid: version for column in columns for oid, version in types[column.type_oid].labels.items()},
         partitions={oid: stored for oid, stored in present.items() if oid not in published},
         files=_digest([stored.file for stored in published.values()]),
         columns=_digest([[stored.columns.get(name) for name in names] for stored in published.values()]),
@@ -211,6 +229,17 @@ def _may_have_unseen_rows(session: Session, oid: int, partition: _Storage) -> bo
     if partition.file not in (0, oid):
         return True
     return not partition.is_created_in_place and session.value(_HAS_ROWS, str(oid)) == "t"
+
+
+def _labels_fingerprint(labels: Mapping[int, str]) -> tuple[int, str]:
+    """Return the highest oid of some enum labels, and the digest of their versions."""
+    return max(labels, default=0), _digest(sorted(labels.items()))
+
+
+def _has_renamed_label(labels: Mapping[int, str], before: tuple[int, str]) -> bool:
+    """Return whether the labels that a fingerprint covers have changed. Those that were added later do not count."""
+    last_oid, digest = before
+    return _digest(sorted((oid, version) for oid, version in labels.items() if oid <= last_oid)) != digest
 
 
 def _digest(value: object) -> str:

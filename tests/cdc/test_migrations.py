@@ -308,3 +308,28 @@ def test_a_column_that_only_a_script_reads_is_watched(target, script):
         with target.disabled():
             target.sql(migration)
         target.holds("T/", {"1": {"id": 1, "seen": seen}})
+
+
+def test_an_enum_that_only_a_script_reads_causes_a_load_only_when_it_is_renamed(target):
+    """Its labels have lower oids than those of the mapped enum."""
+    target.sql("""create type mood as enum ('glad'); create type state as enum ('paid');
+        create table t (id int primary key, m mood, s state); insert into t values (1, 'glad', 'paid')""")
+    scripted = root("t", "id s", Patch="this.seen = $row.m")
+    target.define(root("t", "id s"))
+    first = loaded_at(target)
+    collections = target.state()["Collections"]
+    assert "ScriptColumns" not in collections["T"]["Fingerprints"][0]  # so it is what release 0.4.0 stores
+
+    for table in (scripted, root("t", "id s"), scripted):
+        target.define(table, on_change="keep")
+        assert loaded_at(target) == first
+    with target.disabled():
+        state = target.state() | {"Collections": collections, "MinorVersion": 1}
+        target.ask("PUT", "~/docs?id=@cdc-states/legacy", state | {"@metadata": {"@collection": "@cdc-states"}})
+    assert loaded_at(target) == first
+    with target.disabled():
+        target.sql("alter type mood add value 'sad'")
+    assert loaded_at(target) == first
+
+    target.sql("alter type mood rename value 'glad' to 'happy'")
+    target.holds("T/", {"1": {"id": 1, "s": "paid", "seen": "happy"}})
