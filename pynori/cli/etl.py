@@ -141,15 +141,19 @@ def create(
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
 @click.option("--keep-position", is_flag=True, help="Apply a new script or target only to later changes.")
 @click.option("--restart", is_flag=True, help="Send all documents again after a change of the script or the target.")
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database run the task without verified TLS.")
 @REPLACE
 @with_tls
 def update(
     database: str, name: str, script: IO[bytes] | None, tables: tuple[str, ...], url: str | None,
-    max_failures: int | None, keep_position: bool, restart: bool, replace: bool,
+    max_failures: int | None, keep_position: bool, restart: bool, allow_unencrypted: bool, replace: bool,
 ) -> None:  # fmt: skip
     """Change a task. Another script or target needs --keep-position or --restart."""
-    if script is None and url is None and max_failures is None and not replace:
-        raise click.UsageError("give what to change with --script, --to, --max-failures or --replace")
+    changes_definition = script is not None or max_failures is not None or allow_unencrypted or replace
+    if url is None and not changes_definition:
+        raise click.UsageError(
+            "give what to change with --script, --to, --max-failures, --allow-unencrypted or --replace"
+        )
     if keep_position and restart:
         raise click.UsageError("give either --keep-position or --restart")
     choices = {"onChange": "keep" if keep_position else "restart" if restart else "", "replace": replace}
@@ -164,7 +168,9 @@ def update(
             if string["Type"] != task.get("EtlType", "Sql"):
                 end(exit_codes.FAILED, "--to must name the same kind of target as before")
             remote.call("PUT", "/admin/connection-strings", string, **choices)
-        if script is not None or max_failures is not None or replace:
+        if allow_unencrypted:
+            task["AllowEtlOnNonEncryptedChannel"] = True
+        if changes_definition:
             task |= {} if max_failures is None else {"MaxFailedDocuments": max_failures}
             path = "/admin/etl" if "EtlType" in task else "/admin/cdc-sink"
             remote.call("PUT", path, task, id=task["TaskId"], **choices)

@@ -5,8 +5,10 @@ import json
 import zipfile
 
 import pytest
+from click.testing import CliRunner
 
 from pynori import limits
+from pynori.cli.etl import command
 from tests.access.conftest import started
 from tests.cdc.sinks import root
 from tests.waiting import wait_until
@@ -125,3 +127,39 @@ def test_an_encrypted_database_feeds_only_a_verified_server(node, postgresql, op
         "Transforms": [{"Name": "s", "Collections": ["Orders"], "Script": "loadTot({})"}],
     }
     node.root.call("PUT", f"{BASE}/admin/etl", task, status)
+
+
+@pytest.mark.parametrize("path", ["etl", "cdc-sink"])
+def test_the_command_lets_an_existing_task_go_on_without_verified_tls(node, certificates, postgresql, path):
+    name = f"unverified-{path}"
+    postgresql.execute("create table t (id text primary key)")
+    task = {"Name": name, "ConnectionStringName": name, "Disabled": True}
+    if path == "etl":
+        node.root.call("PUT", f"{BASE}/docs?id=a", {"@metadata": {"@collection": "Sent"}}, 201)
+        task |= {"EtlType": "Sql", "SqlTables": [{"TableName": "t", "DocumentIdColumn": "id"}]}
+        task["Transforms"] = [{"Name": "s", "Collections": ["Sent"], "Script": "loadTot({})"}]
+    else:
+        postgresql.execute("insert into t values ('a')")
+        task["Tables"] = [root("t", "id") | {"CollectionName": "Received"}]
+    string = {"Name": name, "Type": "Sql", "ConnectionString": f"{postgresql.url}?sslmode=verify-full"}
+    node.root.call("PUT", f"{BASE}/admin/connection-strings", string)
+    node.root.call("PUT", f"{BASE}/admin/{path}", task)
+
+    def etl(action, *words):
+        tls = ("--certificate", str(certificates.server_path), "--authority", str(certificates.authority_path))
+        result = CliRunner().invoke(command, [action, f"{node.url}/vault", name, *words, *tls])
+        assert result.exit_code == 0, result.output
+
+    def statistics():
+        return node.root.call("GET", f"{BASE}/etl/stats?name={name}")["Results"][0]["Stats"][0]["Statistics"]
+
+    etl("update", "--to", postgresql.url)
+    etl("enable")
+    wait_until(lambda: "--allow-unencrypted" in str(statistics()["Error"]))
+    etl("update", "--allow-unencrypted")
+    if path == "etl":
+        wait_until(lambda: postgresql.execute("select id from t") == [("a",)])
+    else:
+        wait_until(lambda: node.root.call("GET", f"{BASE}/docs?startsWith=Received/")["Results"])
+    etl("remove")
+    wait_until(lambda: not postgresql.execute("select 1 from pg_replication_slots where database = current_database()"))

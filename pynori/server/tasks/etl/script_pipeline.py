@@ -40,7 +40,7 @@ def check_channel(site: Site, target_class: type[Target], task: Definition, conn
         raise InvalidArgument(
             f"the database is encrypted, but {target_class.address(connection_string)} is not reached by verified "
             "TLS. Require that in the connection string, as sslmode=verify-full does, or add --allow-unencrypted "
-            f"('{UNENCRYPTED}')."
+            f"to `pynori etl create`, `capture` or `update` ('{UNENCRYPTED}' over HTTP)."
         )
 
 
