@@ -1,5 +1,7 @@
 """A task replaces and deletes only what is its own, and its position belongs to its script and its target."""
 
+from contextlib import closing
+
 import pytest
 from click.testing import CliRunner
 
@@ -7,6 +9,7 @@ from pynori.cli import exit_codes
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
 from tests.etl.conftest import Db, Sqlite
+from tests.system.e2e.conftest import command_line  # noqa: F401
 from tests.waiting import wait_until
 
 SCRIPT = "loadTot({ n: this.n })"
@@ -236,3 +239,37 @@ def test_an_unknown_name_is_an_error(db, sqlite):
     for action in ("failures", "retry", "reset", "enable", "disable", "remove", "verify"):
         assert etl(db, action).exit_code == exit_codes.NOT_FOUND, action
     assert CliRunner().invoke(command, ["list", f"{db.url}x"]).exit_code == exit_codes.NOT_FOUND
+
+
+@pytest.fixture
+def restored_without_secrets(command_line, tmp_path):  # noqa: F811
+    """Return a function that restores an unencrypted backup of a database under another name."""
+
+    def restore(db):
+        assert command_line("backup", db.url, str(tmp_path / "backups")).returncode == 0
+        backup = next((tmp_path / "backups").rglob("*.pynori-full-backup"))
+        assert command_line("restore", str(backup), f"{db.url}-restored").returncode == 0
+        return closing(Db(db.server_url, f"{db.name}-restored", create=False))
+
+    return restore
+
+
+@pytest.mark.parametrize("choice", [(), ("--restart",), ("--keep-position",)])
+def test_a_restored_task_gets_its_connection_string_back_and_keeps_its_rows(
+    db, running, restored_without_secrets, choice
+):
+    with restored_without_secrets(db) as restored:
+        result = etl(restored, "update", "--to", running[0].url, *choice)
+        assert result.exit_code == 0, result.output
+        restored.put("a", n=2)
+        assert etl(restored, "enable").exit_code == 0
+        restored.settle()
+        assert rows(running[0]) == [("a", 2)]
+
+
+def test_a_restored_task_gets_the_address_of_its_broker_back(db, restored_without_secrets):
+    url = "amqp://app:secret@127.0.0.1/"  # The task stays disabled, so nothing connects to it.
+    assert etl(db, "create", "--to", url, "--disabled", script=SCRIPT).exit_code == 0
+    with restored_without_secrets(db) as restored:
+        assert etl(restored, "update", "--to", url).exit_code == 0
+        assert etl(restored, "update", "--to", f"{url}other").exit_code == exit_codes.CONFLICT

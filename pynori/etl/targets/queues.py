@@ -19,7 +19,7 @@ from pynori.errors import InvalidArgument
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, Entry, Failed, Load
-from pynori.etl.targets.base import METADATA, Setting, Target, encode, own_metadata
+from pynori.etl.targets.base import METADATA, Setting, Target, encode, is_filled_in, own_metadata
 from pynori.etl.targets.brokers import Broker, Message, Receipt
 from pynori.etl.targets.kafka import Kafka
 from pynori.etl.targets.rabbitmq import RabbitMq
@@ -78,6 +78,12 @@ class QueueTarget(Target):
     def address(cls, string: Definition) -> str:
         broker = BROKERS.get(_type_of(string))
         return broker.address(_settings_of(string)) if broker else _type_of(string)
+
+    @classmethod
+    def is_same_target(cls, first: Definition, second: Definition) -> bool:
+        if _type_of(first) == _type_of(second) == "RabbitMq" and is_filled_in(first, second, _settings_of(first)):
+            return True
+        return super().is_same_target(first, second)
 
     @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:

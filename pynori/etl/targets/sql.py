@@ -31,6 +31,7 @@ from pynori.etl.targets.base import (
     Refused,
     Setting,
     failure_of,
+    is_filled_in,
     own_metadata,
 )
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
@@ -145,6 +146,8 @@ class SqlTarget(HalvingTarget):
 
     @classmethod
     def is_same_target(cls, first: Definition, second: Definition) -> bool:
+        if is_filled_in(first, second, first):
+            return True
         with suppress(InvalidArgument):
             old, new = (
                 (address.location, address.options.get("search_path"), address.options.get("options"))
