@@ -9,6 +9,8 @@ An option that is not known is refused, since it may be a misspelt demand for TL
 
 from __future__ import annotations
 
+import hashlib
+import json
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
@@ -18,6 +20,8 @@ from urllib.parse import unquote
 from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
 
+# In a SQL connection string that a backup has emptied: the digest by which its database is recognized.
+TARGET_DIGEST = "TargetDigest"
 Kind = Literal["postgresql", "mysql", "sqlite"]
 TITLES: dict[Kind, str] = {"postgresql": "PostgreSQL", "mysql": "MySQL", "sqlite": "SQLite"}
 HIDDEN = "*****"
@@ -111,6 +115,12 @@ class SqlAddress:
         host = "127.0.0.1" if self.host == "localhost" else to_lower(self.host)
         port = self.port or {"postgresql": "5432", "mysql": "3306"}.get(self.kind, "")
         return self.kind, host, port, self.database
+
+    @property
+    def target_digest(self) -> str:
+        """A hash of the location and of the options that choose a schema. It does not depend on the login."""
+        target = [self.location, self.options.get("search_path"), self.options.get("options")]
+        return hashlib.blake2b(json.dumps(target).encode(), digest_size=8).hexdigest()
 
     def with_files(self, locate: Callable[[str], object]) -> SqlAddress:
         """Return the address with each local file's path replaced by `locate(path)`. A server checks paths this way."""

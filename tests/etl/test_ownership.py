@@ -273,3 +273,13 @@ def test_a_restored_task_gets_the_address_of_its_broker_back(db, restored_withou
     with restored_without_secrets(db) as restored:
         assert etl(restored, "update", "--to", url).exit_code == 0
         assert etl(restored, "update", "--to", f"{url}other").exit_code == exit_codes.CONFLICT
+
+
+def test_a_restored_task_does_not_own_the_rows_of_another_database(db, running, restored_without_secrets):
+    occupied = running[2]
+    occupied.execute("INSERT INTO t VALUES ('a', 5)")
+    with restored_without_secrets(db) as restored:
+        assert etl(restored, "update", "--to", occupied.url).exit_code == exit_codes.CONFLICT
+        assert etl(restored, "update", "--to", occupied.url, "--restart").exit_code == 0
+        assert etl(restored, "enable").exit_code == 0
+        assert "already has rows" in restored.error() and rows(occupied) == [("a", 5)]

@@ -9,6 +9,8 @@ from __future__ import annotations
 import copy
 import itertools
 from collections.abc import Container, Iterable
+from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -18,7 +20,9 @@ from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING
 from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
 from pynori.cluster.model.strong import OWN_FIELDS
 from pynori.cluster.model.task_definitions import all_tasks, disable, json_to_edit
+from pynori.errors import InvalidArgument
 from pynori.security.redaction import has_secrets, without_secrets
+from pynori.sql.addresses import TARGET_DIGEST, parse_address
 
 # In the record of a backup only: for the id of each task whose secrets were left out, what it needs to run again.
 MISSING_SECRETS = "MissingSecrets"
@@ -44,7 +48,7 @@ def without_task_secrets(record: Record) -> Record:
     for field, strings in record.items():
         if field.endswith(_STRINGS_SUFFIX) and isinstance(strings, dict):
             for name in [name for name in strings if has_secrets(strings[name])]:
-                strings[name] = without_secrets(strings[name])
+                strings[name] = _emptied(strings[name])
                 emptied.add(name)
     needs = {}
     for task in all_tasks(record):
@@ -56,6 +60,16 @@ def without_task_secrets(record: Record) -> Record:
             json_to_edit(backup).update(without_secrets(backup.stored), Disabled=True)
             needs[str(backup.id)] = "the keys in its definition"
     return record | {MISSING_SECRETS: needs} if needs else record
+
+
+def _emptied(string: Any) -> Any:
+    """Return a connection string without its secrets. One of SQL loses its address too, and gets a digest of that."""
+    emptied = without_secrets(string)
+    match string:
+        case {"ConnectionString": str(text)}:
+            with suppress(InvalidArgument):
+                emptied[TARGET_DIGEST] = parse_address(text, str(string.get("FactoryName") or "")).target_digest
+    return emptied
 
 
 def with_subscriptions(record: Record, stored: Iterable[tuple[bytes, bytes]]) -> Record:

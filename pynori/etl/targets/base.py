@@ -294,11 +294,3 @@ def own_metadata(metadata: Any) -> dict[str, Any]:
 
 
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-
-
-def is_filled_in(first: Definition, second: Definition, first_settings: Definition) -> bool:
-    """Return whether the second connection string replaces a first one whose address a backup has left out.
-
-    first_settings: the object within the first that has the field `ConnectionString`.
-    """
-    return first.get("Name") == second.get("Name") and first_settings.get("ConnectionString", "") is None

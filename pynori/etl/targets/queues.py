@@ -19,7 +19,7 @@ from pynori.errors import InvalidArgument
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, Entry, Failed, Load
-from pynori.etl.targets.base import METADATA, Setting, Target, encode, is_filled_in, own_metadata
+from pynori.etl.targets.base import METADATA, Setting, Target, encode, own_metadata
 from pynori.etl.targets.brokers import Broker, Message, Receipt
 from pynori.etl.targets.kafka import Kafka
 from pynori.etl.targets.rabbitmq import RabbitMq
@@ -81,7 +81,9 @@ class QueueTarget(Target):
 
     @classmethod
     def is_same_target(cls, first: Definition, second: Definition) -> bool:
-        if _type_of(first) == _type_of(second) == "RabbitMq" and is_filled_in(first, second, _settings_of(first)):
+        # A backup may have left out RabbitMQ's address. Any can take its place, since a queue has nothing to replace.
+        is_emptied = _settings_of(first).get("ConnectionString", "") is None
+        if is_emptied and _type_of(first) == _type_of(second):
             return True
         return super().is_same_target(first, second)
 

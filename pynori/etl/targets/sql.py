@@ -31,7 +31,6 @@ from pynori.etl.targets.base import (
     Refused,
     Setting,
     failure_of,
-    is_filled_in,
     own_metadata,
 )
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
@@ -43,7 +42,7 @@ from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, 
 from pynori.letters import to_lower
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
-from pynori.sql.addresses import Kind, SqlAddress, parse_address
+from pynori.sql.addresses import TARGET_DIGEST, Kind, SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver, sql_errors
 
 # The rows for one table, grouped by the names of their fields. A group is two lists: document ids, and their rows.
@@ -146,14 +145,12 @@ class SqlTarget(HalvingTarget):
 
     @classmethod
     def is_same_target(cls, first: Definition, second: Definition) -> bool:
-        if is_filled_in(first, second, first):
-            return True
+        is_emptied = first.get("ConnectionString", "") is None  # by a backup
+        if is_emptied and TARGET_DIGEST not in first:  # Only its task names the provider, so it could not be parsed.
+            return first.get("Name") == second.get("Name")
         with suppress(InvalidArgument):
-            old, new = (
-                (address.location, address.options.get("search_path"), address.options.get("options"))
-                for address in map(_address_of, (first, second))
-            )
-            return old == new
+            first_digest = first[TARGET_DIGEST] if is_emptied else _address_of(first).target_digest
+            return first_digest == _address_of(second).target_digest
         return first.get("ConnectionString") == second.get("ConnectionString")
 
     @classmethod
