@@ -44,6 +44,18 @@ def test_a_merge_keeps_the_edits_of_two_items(page: Page, scenario: Scenario, db
     assert scenario.field(1, db, "orders/1", "Lines") == [line("salt", 9), line("tea", 2), line("milk", 3)]
 
 
+def test_a_merge_puts_no_edit_on_a_similar_item(page: Page, scenario: Scenario, db: str) -> None:
+    put_notes(scenario, db, [("orders/1", {"Lines": [line("tea", 1), line("milk", 1)]})])
+    visit(page, scenario.url(1), "databases/edit", database=db, id="orders/1")
+    mine = [line("tea", 1) | {"Note": "green"}, line("milk", 1)]
+    write(page, "Document", json.dumps(note(Lines=mine)))
+    scenario.put(1, db, "orders/1", note(Lines=[line("salt", 1), line("tea", 2), line("milk", 1)]))
+    expect(main(page)).to_contain_text("You both changed Lines. A merge keeps your value there.")
+    press(page, "Merge both changes")
+    press(page, "Save")
+    until(lambda: scenario.field(1, db, "orders/1", "Lines") == mine)
+
+
 def test_discarded_changes_come_back(page: Page, scenario: Scenario, db: str) -> None:
     put_notes(scenario, db, [("notes/1", {"Text": "stored"})])
     visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1")

@@ -1,5 +1,5 @@
 // Merges versions of a JSON text member by member. It works on text, so that digits and the order of members stay.
-import { align, isReplaced } from "./alignment";
+import { mergeItems } from "./alignment";
 import { itemsOf, membersOf, objectOf, pretty } from "./jsonText";
 
 export interface Merge {
@@ -56,23 +56,6 @@ export function mergeTexts(versions: string[], { base, itemKey }: Options = {}):
     });
   }
 
-  /** Merges the edits, insertions and deletions of items. It returns undefined if the items cannot be told apart. */
-  function mergeItems(all: string[][], before: string[], path: string): string[] | undefined {
-    const alignments = all.flatMap((items) => align(before, items) ?? []);
-    if (alignments.length < all.length) return undefined;
-    const insertedAt = (index: number) => unite(alignments.map(({ inserted }) => inserted[index]));
-    const merged = before.flatMap((original, index) => {
-      const texts = alignments.map(({ kept }) => kept[index]);
-      const changed = [...new Set(texts.filter((text) => text !== original))];
-      // An edit of an item must not be applied to the different thing that has taken its place.
-      const isClash = changed.length > 1 && changed.some((text) => text && isReplaced(original, text));
-      if (isClash) clashes.push(`${path}[${index}]`);
-      const item = isClash ? changed[0] : mergeValue(texts, original, `${path}[${index}]`);
-      return item === undefined ? insertedAt(index) : [...insertedAt(index), item];
-    });
-    return [...merged, ...insertedAt(before.length)];
-  }
-
   function mergeValue(texts: Text[], before: Text, path: string): Text {
     const changed = [...new Set(texts.filter((text) => text !== before))];
     if (changed.length < 2) return changed.length ? changed[0] : before;
@@ -91,7 +74,7 @@ export function mergeTexts(versions: string[], { base, itemKey }: Options = {}):
       return `[${mergeMembers(lists, itemsByKey(before, itemKey!), path).map(([, item]) => item)}]`;
     }
     const arrays = changed.every((text) => text?.[0] === "[") ? (changed as string[]).map(itemsOf) : undefined;
-    const items = arrays && before?.[0] === "[" ? mergeItems(arrays, itemsOf(before), path) : undefined;
+    const items = arrays && before?.[0] === "[" ? mergeItems(itemsOf(before), arrays) : undefined;
     if (items) return `[${items}]`;
     clashes.push(path);
     return base === undefined && arrays ? `[${unite(arrays)}]` : changed[0];

@@ -96,24 +96,40 @@ test("united arrays keep repeated items, whichever version is the latest", () =>
   assert.deepEqual(united("[1, 3, 3]", "[1, 1, 2]", "[2, 2, 3]"), [1, 3, 3, 1, 2, 2]);
 });
 
-test("a merge with a base keeps both edits of one array", () => {
-  const merged = (base: unknown, ...versions: unknown[]) => {
-    const texts = versions.map((version) => JSON.stringify({ L: version }));
-    const { text, clashes } = mergeTexts(texts, { base: JSON.stringify({ L: base }) });
-    return [JSON.parse(text).L, ...clashes];
-  };
-  const line = (Product: string, Quantity = 1, Price = 5) => ({ Product, Quantity, Price });
-  const [a, b, c] = ["a", "b", "c"].map((product) => line(product));
-  assert.deepEqual(merged([a, b], [line("a", 2), b], [a, line("b", 3)]), [[line("a", 2), line("b", 3)]]);
-  assert.deepEqual(merged([a], [line("a", 2)], [line("a", 1, 9)]), [[line("a", 2, 9)]]);
-  assert.deepEqual(merged([a, b], [b, c], [a, line("b", 3)]), [[line("b", 3), c]]);
-  assert.deepEqual(merged([a, b], [line("b", 2)], [a, line("b", 1, 9)]), [[line("b", 2, 9)]]);
-  assert.deepEqual(merged([a], [a, b], [a, c]), [[a, b, c]]);
-  assert.deepEqual(merged([0, 0, 0, 0], [1, 0, 0, 1], [0, 2, 0, 0]), [[1, 2, 0, 1]]);
-  assert.deepEqual(merged([1, 2], [8, 2], [9, 2]), [[8, 2], "L[0]"]);
-  assert.deepEqual(merged([a, b], [b], [line("a", 2), b]), [[b], "L[0]"]);
-  assert.deepEqual(merged([a], [line("a", 2)], [line("x", 7, 7)]), [[line("a", 2)], "L[0]"]);
-  assert.deepEqual(merged([a, b, c], [c, a, b], [a, b, line("c", 2)]), [[c, a, b], "L"]);
+function mergedArray(base: unknown, ...versions: unknown[]) {
+  const texts = versions.map((version) => JSON.stringify({ L: version }));
+  const { text, clashes } = mergeTexts(texts, { base: JSON.stringify({ L: base }) });
+  return [JSON.parse(text).L, ...clashes];
+}
+const line = (Product: string, Quantity = 1, Price = 5) => ({ Product, Quantity, Price });
+const [a, b, c] = ["a", "b", "c"].map((product) => line(product));
+
+test("a merge with a base keeps changes of different items of an array", () => {
+  assert.deepEqual(mergedArray([a, b], [line("a", 2), b], [a, line("b", 3)]), [[line("a", 2), line("b", 3)]]);
+  assert.deepEqual(mergedArray([a, b], [b, c], [a, line("b", 3)]), [[line("b", 3), c]]);
+  assert.deepEqual(mergedArray([a, b], [line("a", 2), b], [c, a, line("b", 3)]), [[c, line("a", 2), line("b", 3)]]);
+  assert.deepEqual(mergedArray([a], [a, b], [a, c]), [[a, b, c]]);
+  assert.deepEqual(mergedArray([], ["x"], ["y"]), [["x", "y"]]);
+  assert.deepEqual(mergedArray(["x", "y"], ["y", "z"], ["y"]), [["y", "z"]]);
+});
+
+test("an array whose items cannot be paired for certain is a clash", () => {
+  const noted = { ...a, Note: "for a" };
+  const cases = [
+    { base: [a, b], one: [line("n"), line("a", 2), b], other: [noted, b] },
+    { base: [a, b], one: [line("b", 2)], other: [noted, b] },
+    { base: [a], one: [line("z")], other: [line("a", 5)] },
+    { base: [a, b], one: [b], other: [noted, b] },
+    { base: [a, b], one: [line("a", 2), line("b", 2)], other: [a, c, b] },
+    { base: [a, b, c], one: [c, a, b], other: [a, b, line("c", 2)] },
+    { base: [a, a], one: [a], other: [a, noted] },
+    { base: [a], one: [c, a], other: [a, c] },
+    { base: [1, 2], one: [2, 3], other: [1, 9] },
+  ];
+  for (const { base, one, other } of cases) {
+    assert.deepEqual(mergedArray(base, one, other), [one, "L"]);
+    assert.deepEqual(mergedArray(base, other, one), [other, "L"]);
+  }
 });
 
 test("a name that an object has twice is an error", () => {
