@@ -3,6 +3,8 @@
 A *clash* is an element of the dump for which the database has something else: another document under the same id,
 another value of a counter, another definition of an index, and so on. What is equal is no clash, so an interrupted
 import can be repeated. An element that cannot be read is none either, since the import leaves it out.
+
+The same pass counts the stored documents that came from this dump, to tell whether the database has any others.
 """
 
 from __future__ import annotations
@@ -58,6 +60,8 @@ class ClashSearch:
 
     def __init__(self, reader: DumpReader, writes: Writes, target: CatalogTarget, has_documents: bool) -> None:
         self.has_met_stored = False  # whether the database has one of the dump's documents
+        self.has_met_deleted = False  # whether it has deleted one of them
+        self.imported_count = 0  # of its documents that have the dump's content and time
         self._reader = reader
         self._database = writes.database
         self._on_loop = writes.on_loop
@@ -93,7 +97,7 @@ class ClashSearch:
                 if self._reader.content is None:
                     with suppress(InvalidArgument):
                         self._note_collection(section, text)
-                        if check is not None and not self._options.replaces:
+                        if check is not None and (section in ("Docs", "Results") or not self._options.replaces):
                             check(text)
         self._check_indexes()
         self._refuse()
@@ -102,7 +106,7 @@ class ClashSearch:
         if self._unseen_collections:
             names = ", ".join(f"'{key.decode(errors='replace')}'" for key in sorted(self._unseen_collections))
             raise InvalidArgument(f"the dump has no collection {names}, so nothing was imported")
-        if self._counts:
+        if self._counts and not self._options.replaces:
             listed = "; ".join(
                 f"{kind}: {count:,}, such as {self._examples[kind]}" for kind, count in self._counts.items()
             )
@@ -149,7 +153,12 @@ class ClashSearch:
         if not self._has_documents or (json := self._document_of(text)) is None:
             return
         metadata = metadata_of(json)
-        if metadata.collection == "@hilo" or (stored := self._stored_json(metadata.id)) is None:
+        if (stored := self._stored_json(metadata.id)) is None:
+            self.has_met_deleted = self.has_met_deleted or self._was_deleted(metadata.id)
+            return
+        has_same_time = bool(stored and metadata.last_modified) and metadata_of(stored).ticks == metadata.ticks
+        if metadata.collection == "@hilo":
+            self.imported_count += has_same_time
             return
         self.has_met_stored = True
         if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
@@ -161,6 +170,15 @@ class ClashSearch:
             self._spared.add(lower(metadata.id))
         elif not stored or not is_equal_document(stored, imported, metadata, self._options):
             self._add(DOCUMENTS, f"'{metadata.id}'")
+            return
+        self.imported_count += has_same_time
+
+    def _was_deleted(self, id: str) -> bool:
+        """Return whether an id without a document has a tombstone."""
+        if not id or len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return False
+        with snapshot_with(self._database, id) as snapshot:
+            return snapshot.newest(id) is not None
 
     def _check_version(self, text: bytes) -> None:
         """A version in conflict would put a stored document in conflict, or replace it."""

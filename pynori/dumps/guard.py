@@ -49,7 +49,10 @@ class Guard:
     def note_stored(self, results: Iterable[CommandResult]) -> None:
         for result in results:
             if result.kind == "PUT":
-                self._own += _digest_of(result.id, result.last_modified)
+                self.note_own(result.id, result.last_modified)
+
+    def note_own(self, id: str, last_modified: str) -> None:
+        self._own += _digest_of(id, last_modified)
 
     def expected_version(self, id: str, is_replaceable: Callable[[bytes], bool] | None = None) -> str:
         """Return the change vector that a write must find, or "" for no document.

@@ -29,6 +29,7 @@ from pynori.dumps.elements import Metadata, metadata_of
 from pynori.dumps.guard import ids_in
 from pynori.dumps.hilo import highest_number
 from pynori.dumps.import_contents import ContentImport
+from pynori.dumps.import_versions import version_digest
 from pynori.dumps.reader import ShortCut
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import REFUSALS, Write, Writes
@@ -47,7 +48,7 @@ class DocumentImport:
         self._contents = contents
         self._options = options = writes.options
         self._selection = Selection(writes.database, options, writes.result.clock)
-        self._flags = int(Flag.INTERIM) if options.skip_revision_creation else 0
+        self._flags = int(Flag.INTERIM) if options.skip_revision_creation or writes.is_resumed else 0
         # The flags for a document that has revisions in the dump. A new revision could push one of those out.
         self._flags_with_history = int(Flag.INTERIM) if "RevisionDocuments" in options.types else self._flags
         self._waiting: list[tuple[Metadata, bytes]] = []  # The documents that `flush` has yet to transform and write.
@@ -58,8 +59,9 @@ class DocumentImport:
         """The fast path for `DumpReader.elements`, or None if the options require a look at each document."""
         if (guard := self._writes.guard) is not None and guard.has_met_stored:
             return None
-        is_plain = not (self._options.looks_at_documents or self._options.collections or self._writes.has_history)
-        if not is_plain:
+        if self._writes.has_history or self._writes.is_resumed:
+            return None
+        if self._options.looks_at_documents or self._options.collections:
             return None
         return self._take_plain if guard is None else self._take_new
 
@@ -153,16 +155,45 @@ class DocumentImport:
                 self._skip(metadata)
                 continue
             with self._writes.item(KIND, f"document '{metadata.id}'"):
-                self._writes.add(self._write(metadata, json))
+                if not self._keep_stored(metadata, json):
+                    self._writes.add(self._write(metadata, json))
+
+    def _keep_stored(self, metadata: Metadata, json: bytes) -> bool:
+        """Accept a document that an earlier import has stored, and return whether there is one.
+
+        Writing it again would copy it into a revision, which could push out one of the dump's.
+        """
+        if not (self._writes.is_resumed or self._writes.joins_history(metadata.collection_name)):
+            return False
+        if not metadata.last_modified or len(metadata.id.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return False
+        with snapshot_with(self._writes.database, metadata.id) as snapshot:
+            stored = snapshot.get(metadata.id)
+        if stored is None or not is_equal_document(stored.json, json, metadata, self._options):
+            return False
+        stored_metadata = metadata_of(stored.json)
+        if (
+            stored_metadata.ticks != metadata.ticks
+            or stored_metadata.has_flag("Archived") != metadata.has_flag("Archived")
+            or (stored_metadata.attachments or []) != (metadata.attachments or [])
+        ):
+            return False
+        if self._writes.guard is not None:
+            self._writes.guard.note_own(stored.id, stored.last_modified)
+        return True
 
     def _write(self, metadata: Metadata, json: bytes) -> Write:
         """Return the write that stores a document together with its attachments."""
         id, commands = metadata.id, []
         ticks = metadata.ticks if metadata.last_modified else 0
         flags = self._flags_with_history if metadata.has_flag("HasRevisions") else self._flags
-        if self._writes.joins_history(metadata.collection_name) and not self._is_stored(id, json):
-            ticks = 0
-            flags = 0
+        if self._writes.joins_history(metadata.collection_name):
+            stored_ticks = self._ticks_of_equal(id, json)
+            if stored_ticks != ticks and metadata.has_flag("HasRevisions"):
+                self._writes.redated.add(version_digest(metadata, json))
+            if stored_ticks is None:
+                ticks = 0
+                flags = 0
         for listed in self._contents.attachments(KIND, metadata):
             with self._writes.item(KIND, f"attachment '{listed.name}' of '{id}'"):
                 commands.append(put_attachment(id, listed.name, listed.content_type or "", Upload(listed.content, b"")))
@@ -218,12 +249,15 @@ class DocumentImport:
                 expected = guard.expected_version(metadata.id, is_replaceable)
         return _expecting(write, expected)._replace(instead=try_again)
 
-    def _is_stored(self, id: str, json: bytes) -> bool:
+    def _ticks_of_equal(self, id: str, json: bytes) -> int | None:
+        """Return the time of the stored document if it has this content, or else None."""
         if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
-            return False
+            return None
         with snapshot_with(self._writes.database, id) as snapshot:
             stored = snapshot.get(id)
-        return stored is not None and is_same_document(stored.json, json)
+        if stored is None or not is_same_document(stored.json, json):
+            return None
+        return metadata_of(stored.json).ticks
 
     def _note_refusal(self, metadata: Metadata) -> None:
         """Remember the id of a refused document, if later sections of the dump could otherwise write under it.

@@ -26,11 +26,12 @@ from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.names import find_named
 from pynori.documents.revision_upkeep import IMPORTED_AT
 from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
-from pynori.dumps.elements import RENAMED_TO, ConflictVersion, Tombstone, decoded, metadata_of
+from pynori.dumps.elements import RENAMED_TO, ConflictVersion, Metadata, Tombstone, decoded, metadata_of
 from pynori.dumps.import_contents import ContentImport
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
+from pynori.importer.contents import content_digest
 from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
@@ -47,6 +48,11 @@ def _vector_of(text: str) -> str:
     return _ODD_DATABASE_ID.sub(
         lambda id: base64.b64encode(base64.b64decode(id[0] + "=="))[:22].decode(), text.rpartition("|")[2]
     )
+
+
+def version_digest(metadata: Metadata, json: bytes) -> int:
+    """Return a number that a document of the dump shares with the revision of its current version."""
+    return hash((lower(metadata.id), metadata.last_modified, content_digest(json)))
 
 
 def _write_of(kind: str, what: str, item: bytes, contents: Sequence[Content] = ()) -> Write:
@@ -87,6 +93,8 @@ class VersionImport:
             self._writes.result.skip("RevisionDocuments")
             return
         json = transformed
+        if self._is_redated(metadata, json):
+            return
         if metadata.collection_renamed_to:
             json = with_metadata(json, {RENAMED_TO: None})
         if self._writes.joins_history(metadata.collection_renamed_to or metadata.collection_name):
@@ -109,6 +117,14 @@ class VersionImport:
         self._revisions_bytes += len(item)
         if self._revisions_bytes >= limits.CHUNK_SIZE_BYTES:
             self.flush_revisions()
+
+    def _is_redated(self, metadata: Metadata, json: bytes) -> bool:
+        """Return whether the document's write has made this revision already. A second one could push out another."""
+        if not self._writes.redated or metadata.attachments or lower(metadata.id) in self._writes.refused:
+            return False
+        if any(map(metadata.has_flag, ("ForceCreated", "Conflicted", "Resolved", "DeleteRevision"))):
+            return False
+        return version_digest(metadata, json) in self._writes.redated
 
     def flush_revisions(self) -> None:
         revisions, self._revisions, self._revisions_bytes = self._revisions, [], 0

@@ -5,7 +5,8 @@
 left out and reported in the result. Any other error ends the import.
 
 Unless the dump may replace what differs, `clashes.py` reads all of it first, and `guard.py` then protects what
-other clients write.
+other clients write. That pass also finds out whether the import *resumes* an earlier one, which is so if all of the
+database's documents came from this dump. Such a database has no history of its own.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import IO
 
 from pynori import limits
 from pynori.documents.export.lookups import count_documents
+from pynori.documents.revisions import RevisionRules
 from pynori.dumps import legacy
 from pynori.dumps.catalog import CatalogTarget
 from pynori.dumps.clashes import ClashSearch
@@ -52,23 +54,40 @@ def run_import(file: IO[bytes], target: CatalogTarget, writes: Writes, report: C
     options = writes.options
     with closing(writes), ExitStack() as stack:
         if options.is_guarded:
-            database = writes.database
-            has_documents = bool(database.last_etag or writes.on_loop(partial(count_documents, database)))
-            if has_documents:
-                writes.revision_rules = revision_rules(dict(writes.on_loop(target.stored_record)))
-            if options.collections or not options.replaces:
-                is_encrypted = database.options.key is not None
-                kept = temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted)
-                with open_dump(_keeping(file, stack.enter_context(kept)), options.key, progress) as reader:
-                    search = ClashSearch(reader, writes, target, has_documents)
-                    search.run()
-                if not options.replaces:
-                    writes.guard = Guard(database, search.has_met_stored)
-                kept.seek(0)
-                file = kept
+            file = _compare(file, target, writes, progress, stack)
         with open_dump(file, options.key, progress) as reader:
             _Import(reader, writes, target).run()
     writes.result.end()
+
+
+def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: Progress, stack: ExitStack) -> IO[bytes]:
+    """Compare the dump with the database where that is needed, and prepare `writes`. Return the dump from its start."""
+    database, options = writes.database, writes.options
+    document_count = writes.on_loop(partial(count_documents, database))
+    has_documents = bool(database.last_etag or document_count)
+    if has_documents:
+        writes.revision_rules = revision_rules(dict(writes.on_loop(target.stored_record)))
+    may_resume = writes.has_history and document_count > 0
+    if options.replaces and not options.collections and not may_resume:
+        return file
+    is_encrypted = database.options.key is not None
+    kept = stack.enter_context(temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted))
+    try:
+        with open_dump(_keeping(file, kept), options.key, progress) as reader:
+            search = ClashSearch(reader, writes, target, has_documents)
+            search.run()
+    except LimitExceeded:
+        if options.collections or not options.replaces:
+            raise
+        kept.seek(0)
+        return io.BufferedReader(PulledStream(lambda size: kept.read(size) or file.read(size)))
+    if may_resume and search.imported_count == document_count and not search.has_met_deleted:
+        writes.revision_rules = RevisionRules()
+        writes.is_resumed = True
+    if not options.replaces:
+        writes.guard = Guard(database, search.has_met_stored)
+    kept.seek(0)
+    return kept
 
 
 def _keeping(file: IO[bytes], kept: IO[bytes]) -> IO[bytes]:
@@ -76,15 +95,15 @@ def _keeping(file: IO[bytes], kept: IO[bytes]) -> IO[bytes]:
 
     def read(size: int) -> bytes:
         piece = file.read(size)
-        if kept.tell() + len(piece) > limits.IMPORT_SPOOL_SIZE_BYTES_MAX:
-            raise LimitExceeded(
-                f"a dump of more than IMPORT_SPOOL_SIZE_BYTES_MAX ({limits.IMPORT_SPOOL_SIZE_BYTES_MAX}) cannot be "
-                "compared with the database first. Import all of it with --replace."
-            )
         try:
             kept.write(piece)
         except OSError as error:
             raise DiskFull(f"the dump cannot be kept for its comparison: {error.strerror}") from error
+        if kept.tell() > limits.IMPORT_SPOOL_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"a dump of more than IMPORT_SPOOL_SIZE_BYTES_MAX ({limits.IMPORT_SPOOL_SIZE_BYTES_MAX}) cannot be "
+                "compared with the database first. Import all of it with --replace."
+            )
         return piece
 
     return io.BufferedReader(PulledStream(read))

@@ -86,6 +86,9 @@ class Writes:
         self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
         # The rules under which the database keeps a history of its own, which the import must not rewrite.
         self.revision_rules = RevisionRules()
+        self.is_resumed = False  # All of the database's documents came from this dump.
+        # The `version_digest` of each document that has a revision of the present time in place of the dump's.
+        self.redated: set[int] = set()
         self.guard: Guard | None = None  # It is set if the import may replace nothing that differs.
         self.batch = Batch()
         self._writes: list[Write] = []

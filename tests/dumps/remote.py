@@ -9,6 +9,8 @@ from typing import Any
 
 import requests
 
+from tests.waiting import wait_until
+
 CONFIGURED = ("Revisions", "Expiration", "Refresh")
 
 
@@ -85,6 +87,10 @@ class Remote:
 
     def revisions(self, id: str) -> list[Any]:
         return digits(self.call("GET", "revisions", params={"id": id}).content)["Results"]
+
+    def revert(self, moment: str) -> None:
+        id = self.call("POST", "revisions/revert", json={"Time": moment}).json()["OperationId"]
+        wait_until(lambda: self.get("operations/state", id=id)["Status"] == "Completed")
 
     def counters(self, id: str) -> dict[str, int]:
         return {each["CounterName"]: each["TotalValue"] for each in self.get("counters", docId=id)["Counters"]}
