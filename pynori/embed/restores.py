@@ -26,6 +26,7 @@ from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX
 from pynori.cluster.model.records import DEFAULTS, OWN_ID_TAGS
+from pynori.cluster.state.backed_up_records import MISSING_SECRETS
 from pynori.documents.database import REPLICATION_POSITION
 from pynori.documents.horizons import POSITIONS, positions_under
 from pynori.dumps.catalog import is_set
@@ -41,7 +42,10 @@ from pynori.runtime.net.local_sockets import FileLock
 
 # The fields of a record that are not reported as left out, because a folder stores them in its own files or does not
 # need them.
-_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", OWN_ID_TAGS, RECORD_FIELD, *CONFIGURATIONS)
+_KEPT = (
+    "DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", OWN_ID_TAGS, MISSING_SECRETS, RECORD_FIELD,
+    *CONFIGURATIONS,
+)  # fmt: skip
 
 
 def check_target(order: RestoreOrder, directory: Path) -> None:

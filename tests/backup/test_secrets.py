@@ -4,8 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from pynori.backup.destinations import Folder
 from pynori.backup.files import FileReader, unpack
+from pynori.backup.order import RestoreOrder
 from pynori.cli import exit_codes
+from pynori.embed.restores import restore_folder
 from pynori.security.files import write_private
 from tests.backup.test_commands import run
 from tests.encrypted import KEY, MARKER
@@ -74,3 +77,11 @@ def test_the_backup_of_a_stopped_server_has_secrets_on_request(tmp_path: Path) -
     run("backup", folder, tmp_path / "once")
     run("backup", folder, tmp_path / "asked", "--include-secrets")
     assert not reveals_secrets(tmp_path / "once") and reveals_secrets(tmp_path / "asked")
+
+
+def test_a_folder_reports_the_tasks_that_it_leaves_out_and_no_internal_field(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        add_tasks(db := cluster.create(), tmp_path)
+        run("backup", f"{db.url}/{db.name}", tmp_path / "once")
+    left_out = " ".join(restore_folder(RestoreOrder(Folder(tmp_path / "once")), tmp_path / "again")["LeftOut"])
+    assert "SqlEtls" in left_out and "MissingSecrets" not in left_out
