@@ -98,6 +98,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     doubt: str | None = None
     # The id that all instances of the database share. It is "" in a backup of version 0.4.0 or earlier.
     group: str = ""
+    # The groups from whose backups the database descends, if those had an empty change vector.
+    empty_ancestors: tuple[str, ...] = ()
     parts: tuple[Part, ...] = ()  # Only a manifest has parts.
     shard: int | None = None  # The number of the shard, if this file is a part.
 

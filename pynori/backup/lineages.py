@@ -2,7 +2,8 @@
 
 A *lineage* is a database together with the databases that have replaced it, as a restore does. One database has
 replaced another if it has seen the writes of that one, and the other has made no backup since. Change vectors show the
-first, because they keep the ids of all instances that have ever written.
+first, because they keep the ids of all instances that have ever written. A database without writes has no change
+vector, so a restore records it by name.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from pynori.backup.files import Summary
+
+EMPTY_ANCESTOR_POSITION = "empty ancestor/"  # Followed by the `identity_of` a backup without a change vector.
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +32,16 @@ class _Database:
         own_writers = _writers_of(self.summaries[-1])
         earlier_writers = next(filter(None, map(_writers_of, earlier.summaries)), set())
         has_seen = bool(earlier_writers) and earlier_writers <= own_writers
+        has_seen = has_seen or identity_of(earlier_last) in self.summaries[-1].empty_ancestors
         if first.group and earlier_last.group:
             return has_seen and earlier_last.made_at <= first.made_at
         # The instances of one database take turns, and their files do not say that they belong together.
         return has_seen or first.database_id == earlier_last.database_id
+
+
+def identity_of(summary: Summary) -> str:
+    """Return the id that the backups of one database share."""
+    return summary.group or summary.database_id
 
 
 def _writers_of(summary: Summary) -> set[str]:
@@ -44,7 +53,7 @@ def name_lineages(summaries: Iterable[Summary]) -> dict[str, str]:
     """Return the name of each backup's lineage, by the id of the backup."""
     by_database: defaultdict[tuple[str, str], list[Summary]] = defaultdict(list)
     for summary in sorted(summaries, key=lambda summary: summary.made_at):
-        by_database[summary.database, summary.group or summary.database_id].append(summary)
+        by_database[summary.database, identity_of(summary)].append(summary)
     latest: dict[str, _Database] = {}  # of each lineage
     names: dict[str, str] = {}
     for (_, id), own_summaries in by_database.items():

@@ -25,6 +25,7 @@ from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.chains import only_one_shard, read_summary
 from pynori.backup.files import FileReader, Piece, Summary, mark_of, unpack
 from pynori.backup.index_images import adopt_images, write_piece
+from pynori.backup.lineages import EMPTY_ANCESTOR_POSITION, identity_of
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.source import Origin
@@ -56,7 +57,11 @@ def backup_key_of(order: RestoreOrder, summary: Summary) -> Key | None:
 
 def mark_restored(store: DocumentStore) -> None:
     """Make a store that has no writer end its generated ids with a tag of its own."""
-    restore_records(store, False, [(_RESTORED_KEY, (1).to_bytes(8, "little"))])
+    _set_position(store, RESTORED_POSITION)
+
+
+def _set_position(store: DocumentStore, name: str) -> None:
+    restore_records(store, False, [(POSITIONS + name.encode(), (1).to_bytes(8, "little"))])
 
 
 class Restoration:
@@ -173,6 +178,8 @@ class Rows:
             restore_records(store, True, records)
         for records in map(read_entries, self.plain(Piece.DATABASE)):
             restore_records(store, False, [record for record in records if not record[0].startswith(_LEFT_BEHIND)])
+        if not self.summary.change_vector:
+            _set_position(store, EMPTY_ANCESTOR_POSITION + identity_of(self.summary))
         for step in self._steps(pieces, indexes):
             self.count += restore_rows(store, source_id, step)
         restore_state(store, self.summary.change_vector.encode(), self.count)

@@ -26,7 +26,9 @@ from pynori.backup.blocks import blocks_of, digest_of, digests_in
 from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.files import SHARDED_VERSION, VERSION, FileWriter, Piece, Sample, Summary, mark_of
 from pynori.backup.index_images import image_pieces
+from pynori.backup.lineages import EMPTY_ANCESTOR_POSITION
 from pynori.backup.source import Moment, Source
+from pynori.documents.horizons import positions_under
 from pynori.errors import with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of
@@ -181,6 +183,7 @@ class Backup:
         documents, _, last_etag = moment.snapshot.counts()
         change_vector, _ = backup_standing(moment.snapshot, last_etag)
         samples = take_samples(moment.snapshot, last_etag, self._key)
+        ancestors = tuple(name for name, _ in positions_under(moment.snapshot, EMPTY_ANCESTOR_POSITION))
         blocks = self._write_new_blocks(file, blocks_of(moment))
         return Summary(
             id=SystemRand().random_bytes(16).hex(), folder=self.folder, name=self.name, kind=self.kind,
@@ -188,7 +191,7 @@ class Backup:
             database=source.name, database_id=source.database_id, node_tag=source.node_tag, made_at=moment.time,
             last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
-            database_key_mark=mark_of(source.key), blocks=blocks, samples=samples,
+            database_key_mark=mark_of(source.key), blocks=blocks, samples=samples, empty_ancestors=ancestors,
             doubt=moment.doubt, group=moment.origin.group if moment.origin else source.database_id, shard=self.shard,
         )  # fmt: skip
 

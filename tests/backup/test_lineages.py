@@ -3,12 +3,14 @@
 from pathlib import Path
 
 import pytest
+import requests
 
 import pynori
 from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Folder
 from pynori.errors import InvalidArgument
 from tests.backup.test_commands import run
+from tests.sharding.databases import running_cluster
 from tests.system.official.conftest import server_url as server_url
 
 
@@ -55,6 +57,33 @@ def test_a_restored_database_continues_its_lineage_until_the_original_goes_on() 
     assert restored_owner() == "successor"
     write_and_back_up("first/data", "original again")
     run("restore", "backups", "again", code=1)
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_an_empty_database_is_continued_only_by_its_restore(is_restored: bool) -> None:
+    with pynori.open("first/data") as db:
+        db.backup(Path("backups").absolute())
+    if is_restored:
+        run("restore", "backups", "second/data")
+    write_and_back_up("second/data", "successor")
+    if is_restored:
+        assert restored_owner() == "successor"
+        write_and_back_up("first/data", "original")
+    assert "2 different databases" in run("restore", "backups", "again", code=1).stderr
+
+
+@pytest.mark.parametrize("shard_count", [0, 2])
+def test_the_restore_of_an_empty_served_database_continues_its_lineage(tmp_path: Path, shard_count: int) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        db = cluster.create(shard_count)
+        address = f"{db.url}/{db.name}"
+        run("backup", address, tmp_path / "backups")
+        deletion = {"DatabaseNames": [db.name], "HardDelete": True}
+        requests.delete(f"{db.url}/admin/databases", json=deletion).raise_for_status()
+        run("restore", tmp_path / "backups", address)
+        db.ask("PUT", "/docs?id=owner", {"name": "successor"})
+        run("backup", address, tmp_path / "backups")
+    assert restored_owner() == "successor"
 
 
 @pytest.mark.parametrize("is_served", [False, True])
