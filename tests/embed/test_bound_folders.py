@@ -55,8 +55,9 @@ def test_a_replacement_is_not_touched(role: str) -> None:
     assert state_of(Path("live")) == before
 
 
+@pytest.mark.parametrize("late_size", [0, 5_000_000])  # A large write needs a new journal.
 @pytest.mark.parametrize("written_count", [0, 1, 3_000])
-def test_files_that_replace_those_of_the_directory_are_not_touched(written_count: int) -> None:
+def test_files_that_replace_those_of_the_directory_are_not_touched(written_count: int, late_size: int) -> None:
     old = pynori.open("live", scan_first=False)
     if written_count:
         old.collection("Others").put_many({"a": os.urandom(200).hex()} for _ in range(written_count))
@@ -66,6 +67,9 @@ def test_files_that_replace_those_of_the_directory_are_not_touched(written_count
         path.rename(Path("previous", path.name))
     shutil.copytree("next", "live", dirs_exist_ok=True)
     before = state_of(Path("live"))
+    if late_size:
+        with pytest.raises(PynoriError):
+            old.put("late", {"text": os.urandom(late_size).hex()})
     use(old)
     assert state_of(Path("live")) == before
 

@@ -195,13 +195,13 @@ cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
     if result != OK:
         return result
     sealed.bound_bytes = record_bound(pages + log_pages(sealed.log_size))
-    result = journal_prepare(&env.journal, sealed.bound_bytes, &txn.error)
+    result = reserve_in_own_journal(env, sealed.bound_bytes, &txn.error)
     if result == E_BUSY:
         result = env_flush(env, &txn.error)
         if result == OK:
-            result = journal_prepare(&env.journal, sealed.bound_bytes, &txn.error)
+            result = reserve_in_own_journal(env, sealed.bound_bytes, &txn.error)
     if result == OK and sealed.log_size == 0:
-        draft_advance(&env.journal, &(<Member*>env).draft)
+        draft_advance(env)
     return result
 
 

@@ -271,14 +271,27 @@ cdef inline uint64_t next_size(const Journal* journal, uint64_t reserved) noexce
     return size_bytes
 
 
+cdef inline bint has_room(Journal* journal, uint64_t reserved) noexcept nogil:
+    """Whether records of this size fit into the current journal or the following one. The mutex is held."""
+    return reserved <= room(journal.current, journal.offset) \
+        or (journal.following != NULL and reserved <= room(journal.following, 0))
+
+
+cdef bint journal_has_room(Journal* journal, uint64_t bytes_max) noexcept nogil:
+    """Whether `journal_prepare` would need no new file."""
+    mutex_lock(&journal.mutex)
+    cdef bint fits = has_room(journal, journal.reserved_bytes + bytes_max)
+    mutex_unlock(&journal.mutex)
+    return fits
+
+
 cdef int journal_prepare(Journal* journal, uint64_t bytes_max, ErrorDetail* error) noexcept nogil:
     """Reserve room for a record. After E_BUSY, the caller must wait for the queued commits and try again."""
     cdef JournalFile* made
     cdef uint64_t reserved, number, size_bytes
     mutex_lock(&journal.mutex)
     reserved = journal.reserved_bytes + bytes_max
-    if reserved <= room(journal.current, journal.offset) \
-            or (journal.following != NULL and reserved <= room(journal.following, 0)):
+    if has_room(journal, reserved):
         journal.reserved_bytes = reserved
         mutex_unlock(&journal.mutex)
         return OK

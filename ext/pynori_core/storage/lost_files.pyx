@@ -123,6 +123,22 @@ cdef bint has_data_file(Env* env) noexcept nogil:
     return file_state(env.pager.file, atomic_load64(&env.pager.file_pages) << PAGE_SHIFT) == FILE_IN_PLACE
 
 
+cdef bint has_lost_its_name(Env* env) noexcept nogil:
+    """Whether the name of the data file leads to another file, whose journals the folder may hold."""
+    if not has_named_files(env):
+        return False
+    return inode_at((<RealDisk*>env.disk.extra).directory, DATA_NAME) not in (0, (<RealFile*>env.pager.file).inode)
+
+
+cdef int reserve_in_own_journal(Env* env, uint64_t bytes_max, ErrorDetail* error) noexcept nogil:
+    """As `journal_prepare`, but poison the environment rather than make a journal among another database's files."""
+    if not journal_has_room(&env.journal, bytes_max) and has_lost_its_name(env):
+        report_loss(DATA_NAME, EIDRM, error)
+        env_poison(env, error)
+        return error.code
+    return journal_prepare(&env.journal, bytes_max, error)
+
+
 cdef void stop_reads_of_damaged_file(Env* env) noexcept nogil:
     """Make every read fail if the data file no longer holds the pages that readers would find through the map."""
     cdef PageLoss* loss = &env.pager.loss

@@ -16,8 +16,10 @@ cdef enum:
     DRAFT_AFTER_BYTES_MIN = 1048576    # of the current journal; after a smaller one, the next is filled in one step
 
 
-cdef void draft_advance(Journal* journal, JournalDraft* draft) noexcept nogil:
+cdef void draft_advance(Env* env) noexcept nogil:
     """Write the zeros that are due. For the writer: while no journal follows, only it can end the current one."""
+    cdef Journal* journal = &env.journal
+    cdef JournalDraft* draft = &(<Member*>env).draft
     cdef uint64_t number, current_bytes, taken_bytes, size_bytes, due_bytes
     cdef bint is_provided
     if journal.allocates_only or not journal.disk.lasting or not takes_small_steps(journal.disk):
@@ -36,9 +38,11 @@ cdef void draft_advance(Journal* journal, JournalDraft* draft) noexcept nogil:
     if draft.has_ended:
         return
     due_bytes = (taken_bytes - current_bytes // 4) * size_bytes // (current_bytes // 2)
+    if due_bytes < min(size_bytes, draft.size_bytes + SHARED_STEP_BYTES) or has_lost_its_name(env):
+        return
     if due_bytes >= size_bytes:
         draft_complete(journal, draft, max64(size_bytes, draft.size_bytes))
-    elif due_bytes >= draft.size_bytes + SHARED_STEP_BYTES:
+    else:
         draft_extend(journal, draft, due_bytes - due_bytes % SHARED_STEP_BYTES, DISK_SYNC_DATA)
 
 

@@ -176,7 +176,7 @@ cdef int write_catch_up(Env* env, const JournalCut* cut, PageVersion* copies, Er
                   <unsigned long long>sealed.pages, <unsigned long long>cut.unlogged_pages)
         env_poison(env, error)
         return E_ASSERTION
-    result = journal_prepare(&env.journal, sealed.bound_bytes, error)
+    result = reserve_in_own_journal(env, sealed.bound_bytes, error)
     if result != OK:
         return result
     result = write_record(env, &sealed, error)
