@@ -16,7 +16,7 @@ import pynori
 import pynori.kv
 from pynori import errors
 from pynori.config.sources import BadSetting, load
-from pynori.runtime.system.host import ConnectionOwners
+from pynori.runtime.net.connection_owners import ConnectionOwners
 from tests.ports import free_port
 from tests.servers import RestartableServer, stop_all
 

@@ -14,14 +14,13 @@ import pwd
 import re
 from contextlib import suppress
 from ipaddress import ip_address
-from urllib.parse import urlsplit
 
 from pynori.config import Settings
 from pynori.config.kinds import EVERYBODY
 from pynori.errors import Forbidden
 from pynori.letters import to_lower
-from pynori.runtime.net.address import is_loopback, with_scheme
-from pynori.runtime.system.host import ConnectionOwners
+from pynori.runtime.net.address import host_of, is_loopback
+from pynori.runtime.net.connection_owners import ConnectionOwners
 
 _ROOT_ID = 0
 _HOST_AND_PORT = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::\d*)?")
@@ -40,7 +39,7 @@ class OwnNames:
             settings.health_url,
             *(settings.seed_nodes or ()),
         )
-        configured = [urlsplit(with_scheme(url)).hostname or "" for url in urls if url]
+        configured = [host_of(url) for url in urls if url]
         self._names = {_normalize(name) for name in ("localhost", *configured, *(settings.allowed_hosts or ()))}
 
     def has(self, host_field: bytes) -> bool:

@@ -124,6 +124,11 @@ def require_plain(address: Address) -> None:
         raise ValueError(f"{address} asks for TLS, which needs a certificate")
 
 
+def host_of(text: str) -> str:
+    """The host name or IP address in the text of an address, whatever its scheme is."""
+    return urlsplit(with_scheme(text)).hostname or ""
+
+
 def host_and_path(url: str) -> tuple[str, str]:
     """The `Host` field of a request to this URL, and its path as it is written."""
     parts = urlsplit(url)

@@ -14,6 +14,7 @@ import contextlib
 import errno
 import socket
 import ssl
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
@@ -156,6 +157,14 @@ def require_free(address: Address) -> None:
             probe.listen(1)
     except OSError as error:
         raise _cannot_listen(address, error) from error
+
+
+def open_netlink(protocol: int) -> socket.socket | None:
+    """Return a non-blocking socket to the Linux kernel, or None on other systems and where a sandbox forbids it."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            return socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, protocol)
+    return None
 
 
 def _cannot_listen(address: Address, error: OSError) -> OSError:

@@ -288,15 +288,6 @@ _LISTENING = "0A"  # the state of a listening socket in /proc/net/tcp
 # Of Linux's `tcp_info`: tcpi_unacked, tcpi_bytes_acked and tcpi_notsent_bytes, which it has had since 4.6.
 _TCP_INFO = struct.Struct("=24xI92xQ16xI")
 
-_NETLINK_SOCK_DIAG = 4
-_SOCK_DIAG_BY_FAMILY = 20
-_NLM_F_REQUEST = 1
-_DIAG_NO_COOKIE = 2**64 - 1
-_DIAG_ENDS = struct.Struct("!HH16s16s")  # the ports and addresses of `inet_diag_sockid`
-_DIAG_REQUEST = struct.Struct("=IHH8xBB6x36s4xQ")  # `nlmsghdr` and `inet_diag_req_v2`
-_DIAG_RESPONSE = struct.Struct("=4xH14x4s56xII")  # nlmsg_type; of `inet_diag_msg` the ports, idiag_uid and idiag_inode
-_DIAG_RESPONSE_SIZE_MAX = 1_024
-
 
 @contextlib.contextmanager
 def socket_address(path: Path) -> Iterator[str]:
@@ -341,44 +332,6 @@ def tcp_progress(connection: socket.socket) -> tuple[int, int, int] | None:
         return _TCP_INFO.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
     except (OSError, struct.error):
         return None
-
-
-class ConnectionOwners:
-    """Tells which user of this machine is at the other end of a TCP connection. Belongs to one thread.
-
-    POSIX has no call for that, so both forms ask Linux, as sock_diag(7) describes.
-    """
-
-    def __init__(self) -> None:
-        self._kernel: socket.socket | None = None
-        if sys.platform == "linux":
-            with contextlib.suppress(OSError):  # A sandbox may forbid netlink.
-                self._kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
-                self._kernel.setblocking(False)  # The kernel responds before `send` returns.
-
-    def user_id(self, peer: tuple[str, int], own: tuple[str, int]) -> int | None:
-        """Return the user whose socket leads from `peer` to `own`, or None if no process is known to hold it."""
-        if self._kernel is None:
-            return None
-        family = socket.AF_INET6 if ":" in peer[0] else socket.AF_INET
-        source, destination = (socket.inet_pton(family, host.partition("%")[0]) for host in (peer[0], own[0]))
-        ends = _DIAG_ENDS.pack(peer[1], own[1], source, destination)
-        request = _DIAG_REQUEST.pack(
-            _DIAG_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, family, socket.IPPROTO_TCP, ends, _DIAG_NO_COOKIE
-        )
-        try:
-            self._kernel.send(request)
-            kind, ports, user_id, inode = _DIAG_RESPONSE.unpack_from(self._kernel.recv(_DIAG_RESPONSE_SIZE_MAX))
-        except (OSError, struct.error):
-            return None
-        # Without a connection, the kernel reports a socket that listens at the peer's port. A socket that its process
-        # has closed has no inode, and is reported as root's.
-        is_held = kind == _SOCK_DIAG_BY_FAMILY and ends.startswith(ports) and inode != 0
-        return int(user_id) if is_held else None
-
-    def close(self) -> None:
-        if self._kernel is not None:
-            self._kernel.close()
 
 
 def port_owner(port: int) -> str | None:
