@@ -211,6 +211,7 @@ REASONS = {
     "embedding.Raw()": SAME_SEARCH,
     "hybrid()": ONLY_PYNORI,
     "unaccented()": ONLY_PYNORI,
+    "OrderKind.UNACCENTED": ONLY_PYNORI,
     "verbatim()": ONLY_PYNORI,
     "average()": "It is another name of avg().",
     "custom()": "A sorter is C# in RavenDB and JavaScript in Pynori, so no request works on both.",

@@ -24,6 +24,6 @@ def test_the_golden_horizons_are_read(tmp_path: Path) -> None:
 def test_an_older_folder_is_read_without_a_write(tmp_path: Path, format: str) -> None:
     unpack_folder(tmp_path, HERE / format / "database.tar.xz")
     before = state_of(tmp_path)
-    with pynori.open(tmp_path, read_only=True, scan_first=False) as db:
+    with pynori.open(tmp_path, read_only=True, scan_first=False, allow_partial=True) as db:  # it has a conflict
         assert len(db.query("from Orders where absent != 1")) == db.collections()["Orders"]
     assert state_of(tmp_path) == before

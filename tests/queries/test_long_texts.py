@@ -62,7 +62,7 @@ def test_reports(desk):
 def test_a_static_index_reads_the_document_or_refuses(desk):
     async def test(desk):
         await fill(desk)
-        await desk.define("Texts", "from n in docs.Notes select new { Renamed = n.Text, Computed = n.Text + \"!\" }")
+        await desk.define("Texts", 'from n in docs.Notes select new { Renamed = n.Text, Computed = n.Text + "!" }')
         question = "from index Texts where endsWith(Renamed, '.tmp')"
         found = await desk.ids(question, WaitForNonStaleResults=True)
         assert sorted(found) == passing(lambda text: text.lower().endswith(".tmp"))

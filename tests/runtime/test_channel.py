@@ -164,7 +164,7 @@ def test_a_plain_request_is_told_to_upgrade() -> None:
         async with served(lambda hello: Channel(end.receive, end.lost)) as url:
             for field in ("", "Upgrade: websocket\r\nConnection: Upgrade\r\n"):
                 reader, writer = await asyncio.open_connection("127.0.0.1", int(url.rsplit(":", 1)[1]))
-                head = "GET /cluster/channel HTTP/1.1\r\nHost: a\r\nPynori-Operation: test\r\n"
+                head = "GET /cluster/channel HTTP/1.1\r\nHost: localhost\r\nPynori-Operation: test\r\n"
                 writer.write(f"{head}{field}\r\n".encode())
                 answer = await reader.read()
                 assert answer.startswith(b"HTTP/1.1 426 ") and b"Upgrade: pynori/1" in answer

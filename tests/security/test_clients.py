@@ -66,6 +66,8 @@ def test_client_certificates_on_the_command_line(pynori_url: str, tmp_path: Path
         assert result.exit_code == code, result.output
         return result.output
 
+    with pynori.open(pynori_url) as db:
+        db.put("users/1", {}, collection="Users")
     query = f"query {pynori_url} 'from Users' --certificate app.pfx"
     verb("certificate add app", exit_codes.WRONG_USAGE)
     verb(f"certificate add app --read {database} --password p")

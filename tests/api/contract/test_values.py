@@ -309,13 +309,12 @@ def test_strings_that_look_like_times_are_equal_as_strings(db: pynori.Database) 
     assert labels.where(P.code == codes[-1]).delete() == 2
 
 
-def test_results_are_json_and_mistakes_have_a_message(memory: pynori.Database) -> None:
+def test_rows_are_json_and_mistakes_have_a_message(memory: pynori.Database) -> None:
     products = memory.collection(Product)
     products.put(Product("Tea", 1))
-    assert json.dumps({"rows": products.query("select name")}) == '{"rows": [{"name": "Tea"}]}'
-    assert json.loads(json.dumps(products.query(), indent=1))[0]["name"] == "Tea"
+    assert json.dumps({"rows": list(products.query("select name"))}) == '{"rows": [{"name": "Tea"}]}'
     with pytest.raises(TypeError, match="not JSON serializable"):
-        json.dumps({1})
+        json.dumps(products.query())
     assert products.query("select count()")[0]["Count"] == 1
     with pytest.raises(errors.InvalidArgument, match="Did you mean 'price'"):
         products.update("missing", prise=1)

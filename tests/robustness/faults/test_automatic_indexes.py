@@ -16,6 +16,7 @@ import pytest
 
 import pynori
 from tests.robustness.faults.tools import ServerProcess, served, volume
+from tests.waiting import wait_until
 
 WITHIN = "spatial.within(spatial.point(lat, lon), spatial.circle(50, 48, 11))"
 STEPS = 4  # of each life of the database
@@ -45,16 +46,23 @@ class History:
 
     def write(self) -> None:
         dice = self.dice
-        with self.db.batch() as batch:
-            for number in dice.sample(range(600), 150):
-                id = f"shops/{number}"
-                self.model.pop(id, None)
-                if dice.random() < 0.2:
-                    batch.delete(id)
-                    continue
+        ids = [f"shops/{number}" for number in dice.sample(range(600), 150)]
+        for id in ids:
+            self.model.pop(id, None)
+            if dice.random() >= 0.2:
                 fields = {name: dice.randrange(6) for name in ("owner", "a", "b", "c")}
                 self.model[id] = fields | {"lat": dice.choice([48.1, 48.1, 10.0, 139.7]), "lon": 11.1}
-                batch.put(id, self.model[id], collection="Shops")
+        # A server refuses writes until its next look at the disk has shown that there is space again.
+        wait_until(lambda: self.store(ids), ignore=(pynori.errors.DiskFull,))
+
+    def store(self, ids: list[str]) -> bool:
+        with self.db.batch() as batch:
+            for id in ids:
+                if id in self.model:
+                    batch.put(id, self.model[id], collection="Shops")
+                else:
+                    batch.delete(id)
+        return True
 
     def check(self) -> None:
         name, value = self.dice.choice(["owner", "a", "b", "c"]), self.dice.randrange(6)

@@ -20,8 +20,8 @@ MUTANTS = {
     ),
     "an election loses the idempotency keys": one(
         "pynori.keyvalue.machine",
-        "idempotency_size and (first := self._remembered(group, state, name)) is not None:",
-        "idempotency_size and (first := self._remembered(group, state, name))"
+        "idempotency_size and (first := self._remembered(group, state, name, digest)) is not None:",
+        "idempotency_size and (first := self._remembered(group, state, name, digest))"
         " and OUTCOME.unpack(first)[1] in (0, term):",
     ),
     "a snapshot leaves the keys out": one(
@@ -59,8 +59,9 @@ MUTANTS = {
     ),
     "a repeated transaction is applied again": one(
         "pynori.keyvalue.machine",
-        "if name and (first := self._remembered(group, state, name)) is not None:",
-        "if name and type(command) is not commands.Transaction and (first := self._remembered(group, state, name)):",
+        "if name and (first := self._remembered(group, state, name, digest)) is not None:",
+        "if name and type(command) is not commands.Transaction"
+        " and (first := self._remembered(group, state, name, digest)):",
     ),
     "a renewal does not extend a lease": one(
         "pynori.keyvalue.leases", "    draft.put_record(name, TTL.pack(ttl_ms), draft.stamp + ttl_ms)\n", ""

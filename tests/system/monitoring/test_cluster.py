@@ -286,9 +286,9 @@ def test_the_package_has_no_secrets_and_comes_although_a_node_is_frozen(nodes, t
     first, frozen = nodes[0], nodes[2]
     string = {"Type": "Sql", "Name": "sql", "FactoryName": "Npgsql", "ConnectionString": f"Host=a;Password={SECRET}"}
     call(first, "PUT", "/databases/shop/admin/connection-strings", string)
-    call(first, "POST", "/databases/shop/queries", {"Query": f"from Users where Code = '{SECRET}' or Pin = $pin",
-                                                    "QueryParameters": {"pin": SECRET}})  # fmt: skip
-    wait_until(lambda: SECRET in command("diagnose", "slow-queries", "--url", first.url))
+    slow = f"from Users where Code = '{SECRET}' or Pin = $pin select {{ size: 'a'.repeat(5e6).toUpperCase().length }}"
+    call(first, "POST", "/databases/shop/queries", {"Query": slow, "QueryParameters": {"pin": SECRET}})
+    wait_until(lambda: f"Code = '{SECRET}'" in command("diagnose", "slow-queries", "--url", first.url))
     call(first, "PUT", "/databases/shop/cmpxchg?key=pin&index=0", {"Object": SECRET})
     call(first, "PUT", f"/databases/shop/docs?id={SECRET}", {"Text": "x" * 6_000_000})
     wait_until(lambda: SECRET in command("alerts", "--url", first.url, code=None))
