@@ -25,8 +25,8 @@ from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.found import Found
 from pynori.queries.match.fulltext import FullText
-from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.long_texts import LongTexts
+from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler, is_intersection, require
 from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
