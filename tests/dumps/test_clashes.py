@@ -8,7 +8,6 @@ import pytest
 import pynori
 from tests.dumps.remote import document, dump_of
 from tests.dumps.test_verbs import run as run
-from tests.waiting import wait_until
 
 BY_N = "from order in docs.Orders select new { order.n }"
 
@@ -99,6 +98,23 @@ def test_a_revert_undoes_the_import_of_a_dump(run, new) -> None:
     moment = datetime.now(UTC).isoformat()
     run(f"import all.ravendbdump --database {target.name} --replace")
     assert [order["of"] for order in target.documents().values()] == [source.name] * 2
-    id = target.call("POST", "revisions/revert", json={"Time": moment}).json()["OperationId"]
-    wait_until(lambda: target.get("operations/state", id=id)["Status"] == "Completed")
+    target.revert(moment)
     assert {id: order["of"] for id, order in target.documents().items()} == {"orders/1": target.name}
+
+
+def test_a_replaced_version_is_kept_for_the_age_of_the_rule(run, new) -> None:
+    """The dump's revisions are newer than that version, and were replaced long ago."""
+
+    def version(year: int) -> dict:
+        metadata = {"@last-modified": f"{year}-01-01T00:00:00.0000000Z", "@flags": "HasRevisions"}
+        return document("a", metadata=metadata | {"@change-vector": f"A:{year}-{'A' * 22}"}, year=year)
+
+    target = new()
+    target.load(dump_of(Docs=[version(2001)], RevisionDocuments=[version(2000), version(2001)]))
+    target.call("POST", "admin/revisions/config", json={"Default": {"MinimumRevisionAgeToKeep": "30.00:00:00"}})
+    Path("all.ravendbdump").write_bytes(dump_of(Docs=[version(2003)], RevisionDocuments=[version(2002), version(2003)]))
+    moment = datetime.now(UTC).isoformat()
+    run(f"import all.ravendbdump --database {target.name} --replace")
+    assert {revision["year"] for revision in target.revisions("a")} == {2001, 2002, 2003}
+    target.revert(moment)
+    assert target.documents()["a"]["year"] == 2001

@@ -424,6 +424,7 @@ cdef int revisions_first_recent(Writer* writer, Owner* owner, uint64_t before, u
 
     A version's age counts from the time of its successor. So the version that was current at `before` stays too,
     however long ago it was written. A deletion has no content to protect, and counts from its own time.
+    A revision that a dump has added to a history has replaced nothing here, so it is no successor.
     """
     cdef ExtensionWalk walk
     cdef int code
@@ -437,7 +438,19 @@ cdef int revisions_first_recent(Writer* writer, Owner* owner, uint64_t before, u
     code = extension_next(&walk)
     if code == OK and not walk.item.header.flags & ITEM_DELETE_REVISION:
         memcpy(name, walk.item.name, min64(walk.item.name_size, REVISION_NAME_SIZE))
+    while code == OK and revision_is_imported(&walk.item):
+        code = extension_next(&walk)
+        if code == OK and not (walk.item.header.flags & ITEM_DELETE_REVISION or revision_is_imported(&walk.item)):
+            memcpy(name, walk.item.name, min64(walk.item.name_size, REVISION_NAME_SIZE))
     return OK if code == E_NOT_FOUND else code
+
+
+cdef bint revision_is_imported(const Item* revision) noexcept nogil:
+    """Return whether a dump has brought a revision into a database with a history of its own."""
+    cdef BlittableValue imported_at
+    if not revision.header.flags & ITEM_FROM_OLD or revision.body_size == 0:
+        return False
+    return metadata_get(revision.body, revision.body_size, "@imported-at", &imported_at)
 
 
 cdef int revisions_last_removable(Writer* writer, Owner* owner, const Removal* removal, uint8_t* name) noexcept nogil:
