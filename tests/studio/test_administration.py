@@ -102,6 +102,24 @@ def test_backups(page: Page, scenario: Scenario, database: str, tmp_path: Path) 
     assert scenario.field(1, "backups-restored", "users/1", "Name") == "N1"
 
 
+def test_a_backup_task_keeps_its_choice_of_secrets(
+    page: Page, scenario: Scenario, database: str, tmp_path: Path
+) -> None:
+    secrets = page.get_by_label("Include the passwords and keys of tasks")
+    visit(page, scenario.url(1), "databases/tasks", database=database)
+    click(page, "Schedule a backup")
+    expect(secrets).not_to_be_checked()
+    fill(page, Folder=str(tmp_path))
+    for name, is_included in (("First", True), ("Renamed", True), ("Last", False)):
+        fill(page, Name=name)
+        if name != "Renamed":
+            secrets.set_checked(is_included)
+        press(page, "Save")
+        click(row(page, name), "Edit")
+        expect(page.get_by_label("Name", exact=True)).to_have_value(name)
+        expect(secrets).to_be_checked(checked=is_included)
+
+
 def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, scenario: Scenario, database: str) -> None:
     """A server-wide task is tested and saved. Each database shows it, and can only run it."""
     visit(page, scenario.url(1), "server", view="Backups")

@@ -18,6 +18,7 @@ export interface Backup extends Common, Destinations {
   FullBackupFrequency?: string | null;
   IncrementalBackupFrequency?: string | null;
   TimeZone?: string | null;
+  IncludeSecrets?: boolean | null;
   RetentionPolicy?: {
     Disabled?: boolean;
     MinimumBackupAgeToKeep?: string | null;
@@ -72,6 +73,17 @@ interface FieldsProps {
   isOnlyFull?: boolean;
 }
 
+function SecretsField({ isOn, onChange }: { isOn?: boolean | null; onChange: (isOn: boolean) => void }) {
+  return (
+    <Field
+      label="Include the passwords and keys of tasks"
+      {...checkbox(isOn)}
+      hint="An encrypted backup always has them. Without them, a restore disables the tasks that need them."
+      onChange={(value) => onChange(Boolean(value))}
+    />
+  );
+}
+
 /** Shows the fields that backup tasks and snapshot schedules share. */
 export function BackupFields({ draft, change, ...options }: FieldsProps) {
   const kept = draft.retention;
@@ -79,6 +91,9 @@ export function BackupFields({ draft, change, ...options }: FieldsProps) {
   return (
     <>
       <DestinationFields draft={draft} change={change} {...options} />
+      {!options.isOnlyFull && (
+        <SecretsField isOn={draft.IncludeSecrets} onChange={(IncludeSecrets) => change({ IncludeSecrets })} />
+      )}
       <Schedule
         label={options.isOnlyFull ? "Snapshots" : "Full backups"}
         value={draft.FullBackupFrequency}
@@ -153,7 +168,7 @@ export function BackupEditor(props: EditorProps) {
 
 /** Shows the dialog for a single backup on this node. Unlike saving a task, this needs no majority of the cluster. */
 export function BackupOnce({ database, onClose }: { database: string; onClose: () => void }) {
-  const [draft, setDraft] = useState<Destinations & { BackupType: string }>({
+  const [draft, setDraft] = useState<Destinations & { BackupType: string; IncludeSecrets?: boolean }>({
     BackupType: "Backup",
     LocalSettings: { FolderPath: "" },
   });
@@ -173,6 +188,7 @@ export function BackupOnce({ database, onClose }: { database: string; onClose: (
       ) : (
         <Form<Started> label="Back up" call={post(databasePath(database, "admin/backup"), draft)} onDone={setStarted}>
           <DestinationFields draft={draft} change={change} {...target} />
+          <SecretsField isOn={draft.IncludeSecrets} onChange={(IncludeSecrets) => change({ IncludeSecrets })} />
           <Field
             label="Type"
             value={draft.BackupType}
