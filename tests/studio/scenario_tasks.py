@@ -64,6 +64,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     until(lambda: scenario.attached(target, COPY, "users/1") == "Hello")
     me.change("users/2", "Users", n="changed")
     until(lambda: len(revisions(scenario, target, COPY, "users/2")) == 2)
+    menu(page, "Tasks")  # The page of the document would ask for it again.
     scenario.delete(1, database, "users/2")
     until(lambda: scenario.get(target, COPY, "users/2") is None)
     me.group(4, database)
