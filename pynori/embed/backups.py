@@ -17,6 +17,7 @@ from pynori_core.base import Busy
 from pynori_core.documents import DocumentSnapshot, DocumentStore
 
 from pynori.backup.chains import newest_summary
+from pynori.backup.copies import refuse_place_of_original
 from pynori.backup.destinations import Bucket, Folder
 from pynori.backup.files import Summary
 from pynori.backup.order import BackupOrder
@@ -28,6 +29,7 @@ from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.model.sharding import SEPARATOR, State, state_of
+from pynori.cluster.recovery.copy_hold import is_unconfirmed_copy
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
@@ -68,6 +70,8 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
             state = stack.enter_context(closing(_state_of(data, Key(order.state_key) if order.state_key else None)))
             is_encrypted = bool(order.key) or (key is not None and not order.in_the_clear)
             source = _StoppedSource(held, directory, key, state, not (is_encrypted or order.include_secrets))
+        if data is not None and is_unconfirmed_copy(data / "System"):
+            refuse_place_of_original(destination, owner_of(held.name))
         backup = Backup(
             source, SystemClock().now(), previous=newest_summary(destination, held.id) if order.incremental else None,
             snapshot=order.snapshot, key=Key(order.key) if order.key else None, in_the_clear=order.in_the_clear,

@@ -15,6 +15,7 @@ from collections.abc import Set
 from pathlib import Path
 from typing import Any, Final
 
+from pynori.cluster.recovery.folder_marks import Origin, read_mark
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
@@ -65,6 +66,11 @@ class CopyHold:
     def problems(self) -> list[Problem]:
         text = f"{_CAUSE}, so ETL, CDC, scheduled backups and external replication are paused"
         return [Problem("copied-tasks", text, _ADVICE)] if self.is_active else []
+
+
+def is_unconfirmed_copy(folder: Path) -> bool:
+    """Return whether the cluster state of a stopped node has a hold, or is a copy that was never started. Blocks."""
+    return filesystem.exists(folder / HOLD_FILE) or read_mark(folder).origin is Origin.COPIED
 
 
 def remove_hold(folder: Path) -> None:

@@ -19,7 +19,7 @@ from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.cluster.state.backed_up_records import backed_up
-from pynori.errors import InvalidArgument, StorageFailed
+from pynori.errors import Conflict, InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -74,6 +74,8 @@ async def start(request: Request) -> Response:
     server, is_full = request.server, request.flag("isfullbackup", True)
     await server.databases.until_made(request.database_name)
     task = _authorize_task(request, request.database_name)
+    if reason := server.state.recovery.copy_hold.reason:  # First, since the responsible node may be an original.
+        raise Conflict(f"the backup task '{task.name}' is {reason}")
     if forwarded := await _forward_to_responsible_node(
         request, request.database_name, task, isFullBackup=to_lower(str(is_full))
     ):

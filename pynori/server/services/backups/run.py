@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from pynori import limits
 from pynori.backup.cancellable_work import in_own_thread
+from pynori.backup.copies import refuse_place_of_original
 from pynori.backup.destinations import Destination
 from pynori.backup.retention import delete_expired, mark_name
 from pynori.cluster.commands.task_statuses import ONE_TIME
@@ -129,6 +130,8 @@ class Run:
         began_at = node.clock.now()
         earlier = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
         destination = await self._run_in_thread(partial(node.places.destination, self._configuration, kind))
+        if node.state.recovery.copy_hold.is_active:
+            await self._run_in_thread(partial(refuse_place_of_original, destination, plain_name(self._opened.name)))
         file = await self._shards.retrying(partial(self._make, destination, is_full, earlier.last))
         full = earlier.full
         incremental = earlier.incremental
