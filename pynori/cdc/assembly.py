@@ -25,6 +25,7 @@ from pynori.cdc.mapping import (
     decode,
     document_id,
     encode,
+    mark_of,
 )
 from pynori.cdc.workspace import Draft, Workspace
 from pynori.documents.view import can_be_stored
@@ -34,6 +35,7 @@ ORPHANS = "@cdc-orphans"
 # The key in a stand-in's metadata that holds the path of the missing row's table, and that row's keys.
 PLACE = "Cdc-Place"
 FOREIGN = "a document of the application has its id. Delete that, or discard this failure to let the row take it over."
+OF_OTHER_SINK = "a document of another CDC sink has its id. Delete that, or run `pynori etl update --replace`."
 _SPELLINGS_MAX = 500  # How many spellings of one key are tried. This is enough for two columns.
 
 Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
@@ -52,7 +54,7 @@ class Assembly:
         """Begin the work of one commit.
 
         is_repeat: another instance may have applied these changes already.
-        foreign_ids: in lower case, those of the application's documents that were there before a row with their id.
+        foreign_ids: in lower case, those of the documents that were there before a row with their id.
         """
         self._foreign_ids = foreign_ids
         self._space = space
@@ -90,7 +92,7 @@ class Assembly:
 
     # ---- documents
 
-    def _document(self, root: MappedTable, key: Key) -> tuple[Draft, str]:
+    def _document(self, root: MappedTable, key: Key, is_load: bool = False) -> tuple[Draft, str]:
         """Return the draft for a root row's id, and the reason why that document is not the row's, or "" if it is."""
         id = document_id(root.collection, key)
         if not can_be_stored(id):
@@ -106,19 +108,22 @@ class Assembly:
             return draft, f"a document of the collection '{collection}' has its id"
         if not root.is_caseless and draft.id[len(root.collection) :] != id[len(root.collection) :]:
             return draft, f"the document '{draft.id}' of another row has its id, since ids are case-insensitive"
-        if self._foreign_ids and lower(id) in self._foreign_ids and not root.owns(draft.body):
-            return draft, FOREIGN
+        if root.owns(draft.body):
+            return draft, ""
+        may_replace = root.definition.is_replacing and (is_load or root.definition.has_documents)
+        if lower(id) in self._foreign_ids or (mark_of(draft.body) is not None and not may_replace):
+            return draft, _why_foreign(draft.body)
         return draft, ""
 
     def _put_root(self, change: Change, keys: Keys) -> None:
         """Create or update the document of a root row."""
         table = change.table
-        draft, obstacle = self._document(table, keys[0])
+        draft, obstacle = self._document(table, keys[0], change.is_load)
         if obstacle:
             raise RowFailed(obstacle)
         old = draft.body
-        if change.is_new and old is not None and not table.owns(old):
-            raise RowFailed(FOREIGN)
+        if old is not None and not table.owns(old) and not _may_take_over(change):
+            raise RowFailed(_why_foreign(old))
         old_json = encode(old if table.definition.patch else None)
         values = self._complete_values(change, keys, is_new=old is None)
         if old is None:
@@ -132,7 +137,7 @@ class Assembly:
             if change.is_load:
                 self._clear_embedded(draft, old, table)
             old.update(table.fields(values))
-            old["@metadata"][MARK] = table.source.title
+            old["@metadata"][MARK] = table.definition.mark
         self._finish(draft, table, keys, values, old_json)
 
     def _clear_embedded(self, draft: Draft, body: Body, root: MappedTable) -> None:
@@ -153,6 +158,8 @@ class Assembly:
         table = change.table
         draft, obstacle = self._document(table, keys[0])
         on_delete = table.definition.on_delete
+        if obstacle == OF_OTHER_SINK and change.is_confirmed:  # A repair asks for this only if that sink is gone.
+            obstacle = ""
         if obstacle or draft.body is None:
             if self._is_repeat and not obstacle and not on_delete.ignore_deletes:
                 # Another instance may have the document, so leave a tombstone although it is not stored here.
@@ -425,6 +432,21 @@ def _stand_in(table: MappedTable, keys: Keys) -> Body:
 def attachment_prefix(table: MappedTable, keys: Keys) -> str:
     """Return the prefix of the names of a row's attachments, such as `Lines/7/`. A root row has none."""
     return "".join(f"{document_id(member.name, key)}/" for member, key in zip(table.chain[1:], keys[1:], strict=True))
+
+
+def _why_foreign(body: Body) -> str:
+    return FOREIGN if mark_of(body) is None else OF_OTHER_SINK
+
+
+def _may_take_over(change: Change) -> bool:
+    """Return whether a root row may be written to a document that lacks its mark.
+
+    A row that changes has had a document before, whose mark a client may have dropped. A new or loaded row has not.
+    """
+    definition = change.table.definition
+    if change.is_table_load:
+        return definition.is_replacing or definition.has_documents
+    return not change.is_new
 
 
 def _may_be_relocation(change: Change) -> bool:

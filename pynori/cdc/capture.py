@@ -221,6 +221,7 @@ class Capture:
             is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
             self._plan_load(root, loader, since_lsn=0, is_reload=is_reload, is_skipped=is_skipped)
             validity.take_fingerprints(writer, root, observations)
+        self._retry_failures(roots)
         writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # sets `has_run`
         writer.commit()
 
@@ -344,7 +345,7 @@ class Capture:
     def _plan_load(
         self, root: MappedTable, loader: Loader, since_lsn: int, *, is_reload: bool, is_skipped: bool
     ) -> None:
-        """Record in the state that a root table has to be loaded, and forget the failures of its collection.
+        """Record in the state that a root table has to be loaded, and forget the failures that it would find again.
 
         since_lsn: the stream skips the transactions before it, because the loaded rows have their changes.
 
@@ -353,18 +354,23 @@ class Capture:
         writer = self._writer
         writer.state.collections[root.collection] = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
         writer.state.tables |= {loader.names[table]: TableState(is_skipped) for table in root.walk()}
-        for id in [id for id, failure in writer.failures.items() if failure.collection == root.collection]:
-            del writer.failures[id]
+        for id, failure in list(writer.failures.items()):
+            if failure.collection == root.collection and not failure.is_foreign:
+                del writer.failures[id]
 
     def _retry_failures(self, roots: Sequence[MappedTable]) -> None:
-        """Schedule the failed documents to be read again before the stream goes on. The state lists them meanwhile."""
+        """Schedule the failed documents to be read again before the stream goes on. The state lists them meanwhile.
+
+        Documents that are not the task's also stay among the failures, unless that would stop the task at once.
+        """
         writer = self._writer
+        keeps_foreign = not writer.has_too_many_failures
         by_collection = {root.collection: root for root in roots}
         failures = writer.failures
         writer.failures = {}
         for id, failure in failures.items():
             if failure.collection in by_collection:
-                if failure.key is None:
+                if failure.key is None or (failure.is_foreign and keeps_foreign):
                     writer.failures[id] = failure
-                else:
+                if failure.key is not None:
                     writer.schedule_refresh(by_collection[failure.collection], failure.key)

@@ -64,7 +64,11 @@ class Table(msgspec.Struct, rename="pascal", frozen=True):
     join_columns: tuple[str, ...] = ()
     type: Literal["Array", "Map", "Value"] = "Array"
     case_sensitive_keys: bool = False
-    owns_unmarked: bool = False  # of a root table; `parse_sink` sets it for a sink that an earlier release has created
+    # `parse_sink` sets the following fields of a root table.
+    mark: str = ""  # what its documents have in their metadata
+    owns_unmarked: bool = False  # an earlier release has created the sink
+    is_replacing: bool = False  # its loads may take over any document
+    has_documents: bool = False  # the sink has `SkipInitialLoad`, which says that the documents of its rows exist
 
     @property
     def source(self) -> tuple[str, str]:
@@ -81,10 +85,26 @@ class Postgres(msgspec.Struct, rename="pascal", frozen=True):
     slot_name: str = ""
 
 
+class Replacement(msgspec.Struct, rename="pascal", frozen=True):
+    """The user's consent that rows take over documents which are not the sink's. FORMAT.md describes the fields."""
+
+    collections: tuple[str, ...] = ()
+    generation: int = 0
+    count: int = 0
+
+
 class Sink(msgspec.Struct, rename="pascal", frozen=True):
     tables: tuple[Table, ...] = ()
     postgres: Postgres = Postgres()
     skip_initial_load: bool = False
+    marks: dict[str, str] = {}  # by collection, in lower case
+    replaces: Replacement = Replacement()
+    generations: dict[str, int] = {}
+
+    @property
+    def replaced_collections(self) -> tuple[str, ...]:
+        """The collections, in lower case, whose documents the rows may take over. A reset ends that."""
+        return self.replaces.collections if self.replaces.generation == self.generations.get("") else ()
 
     @property
     def enabled_tables(self) -> list[Table]:
@@ -109,8 +129,19 @@ def parse_sink(given: Mapping[str, Any]) -> Sink:
         if not table.collection_name.strip() or table.collection_name.startswith("@"):
             raise InvalidArgument(f"table '{table.source_table_name}' needs a 'CollectionName' that has no leading @")
         _check_table(table, None)
-    owns_unmarked = "Owned" not in given
-    return replace(sink, tables=tuple(replace(table, owns_unmarked=owns_unmarked) for table in sink.tables))
+    return replace(sink, tables=tuple(_with_ownership(table, sink, given) for table in sink.tables))
+
+
+def _with_ownership(root: Table, sink: Sink, given: Mapping[str, Any]) -> Table:
+    """Return a root table with the fields that say which documents are its own."""
+    collection = lower(root.collection_name)
+    return replace(
+        root,
+        mark=sink.marks.get(collection) or ".".join(root.source),
+        owns_unmarked="Owned" not in given,
+        is_replacing=collection in sink.replaced_collections,
+        has_documents=sink.skip_initial_load,
+    )
 
 
 def scripts_by_path(given: Mapping[str, Any]) -> dict[str, tuple[str, str]]:

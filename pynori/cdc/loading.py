@@ -124,11 +124,18 @@ class Loader:
             if keys := [key for collection, key in due_documents if collection == root.collection]:
                 may_lose_rows = root.definition.on_delete.ignore_deletes and writer.has_unique_rule(root.collection)
                 unwritten = {key for key in keys if may_lose_rows and self._needs_row(root, key)}
+                # The failures of others' documents stay meanwhile, so that an interrupted refresh still knows of them.
+                foreign = {id: failure for id, failure in writer.failures.items() if failure.is_foreign}
+                ids = {document_id(root.collection, key) for key in keys}
+                for id in ids.difference(foreign):
+                    writer.failures.pop(id, None)
                 for key in keys:
                     writer.inherited.discard((root.collection, key))
-                    writer.failures.pop(document_id(root.collection, key), None)
                     writer.postponed.pop((root.collection, key), None)
                 self._refresh(root, keys, unwritten, is_confirmed)
+                for id in ids.intersection(foreign):
+                    if writer.failures.get(id) is foreign[id]:  # It has not failed again.
+                        del writer.failures[id]
         refreshed = set(due_documents)
         writer.state.refreshing = [document for document in writer.state.refreshing if document not in refreshed]
         writer.commit()
@@ -347,7 +354,8 @@ class Loader:
 
     def _write(self, table: MappedTable, progress: TableState, piece: Piece) -> None:
         """Write a piece by the general path, which applies each row as a change and advances `progress`."""
-        self._writer.write(_changes(table, piece), lambda count: _advance(table, progress, piece, count))
+        changes = _changes(table, piece, is_table_load=True)
+        self._writer.write(changes, lambda count: _advance(table, progress, piece, count))
 
 
 def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
@@ -384,9 +392,9 @@ def check_row_security(table: MappedTable) -> None:
         raise OperationFailed(f"row-level security may hide rows of '{table.source.title}'. {ROW_SECURITY_ADVICE}")
 
 
-def _changes(table: MappedTable, piece: Piece) -> list[Change]:
-    names = table.read_columns
-    return [Change(table, dict(zip(names, row, strict=True)), is_load=True) for row in zip(*piece, strict=True)]
+def _changes(table: MappedTable, piece: Piece, *, is_table_load: bool = False) -> list[Change]:
+    rows = (dict(zip(table.read_columns, row, strict=True)) for row in zip(*piece, strict=True))
+    return [Change(table, values, is_load=True, is_table_load=is_table_load) for values in rows]
 
 
 def _advance(table: MappedTable, progress: TableState, piece: Piece, count: int) -> None:

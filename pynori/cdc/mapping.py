@@ -36,7 +36,7 @@ Casts = tuple[Cast | None, ...]  # one for each column of a key
 
 encode = msgspec.json.Encoder().encode
 decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())).decode  # numbers keep their digits
-# The key in a document's metadata that says that it was made from a row. Its value is the table.
+# The key in a document's metadata that says that it was made from a row. Its value tells sinks apart.
 MARK = "Cdc-Table"
 _ROW_USE = re.compile(r"\$row\b(?:\??\.([\w$]+))?")
 _CASELESS_TYPES = ("citext", "uuid", "bool", "int2", "int4", "int8")
@@ -55,6 +55,7 @@ class Change:
     keys: Keys | None = None  # None: they follow from the values
     is_delete: bool = False
     is_load: bool = False  # the row comes from a load, so the embedded rows of its document follow
+    is_table_load: bool = False  # that load is of the whole table, so nothing says that the row has had a document
     is_move: bool = False  # one half of an update that has changed the place
     is_new: bool = False  # the row did not have this place before
     is_incomplete: bool = False  # what `values` lacks may have changed
@@ -225,11 +226,12 @@ class MappedTable:
 
     def new_metadata(self) -> Body:
         """Return the metadata of a new document of this root table."""
-        return {"@collection": self.collection, MARK: self.source.title}
+        return {"@collection": self.collection, MARK: self.definition.mark}
 
     def owns(self, body: Body) -> bool:
         """Return whether this root table may delete a document without being told of its row's deletion."""
-        return self.definition.owns_unmarked or is_marked(body)
+        mark = mark_of(body)
+        return self.definition.owns_unmarked if mark is None else mark == self.definition.mark
 
     def key_of(self, item: Body, ancestor_keys: Keys = ()) -> Key:
         """Return the key of a stored item. If it lacks a part that refers to an ancestor, the ancestor gives that."""
@@ -382,9 +384,10 @@ def document_id(collection: str, key: Key) -> str:
     return "/".join([collection, *[part.replace("\\", "\\\\").replace("/", "\\/") for part in key]])
 
 
-def is_marked(body: Body) -> bool:
-    """Return whether a CDC sink has made a document from a row."""
-    return MARK in (body.get("@metadata") or ())
+def mark_of(body: Body) -> str | None:
+    """Return the mark of the CDC sink that has made a document from a row, or None if it has none."""
+    mark = (body.get("@metadata") or {}).get(MARK)
+    return mark if isinstance(mark, str) else None
 
 
 def sql_names(columns: Sequence[str]) -> str:

@@ -82,6 +82,8 @@ def with_items(database: Database, table: MappedTable, items: Items) -> Batch | 
                 return None
             json = stored.json
             members = _decode_members(json)
+            if not table.root.owns({"@metadata": decode(members["@metadata"])}):
+                return None
             added = b"[%b]" % b",".join(new_items_json)
             size_bytes += len(json)
             if size_bytes > limits.CDC_BATCH_SIZE_BYTES:

@@ -15,7 +15,7 @@ from pynori_core.documents import Batch
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
 from pynori.cdc.holdings import Holdings, Mark
-from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, is_marked, key_parts_in
+from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, key_parts_in, mark_of
 from pynori.cdc.state import state_id
 from pynori.cdc.writer import Writer
 from pynori.text.filters import lower
@@ -37,7 +37,7 @@ def documents(holdings: Holdings, prefix: str, until: Mark | None = None) -> Ite
 def find_unmarked(holdings: Holdings, collection: str) -> str | None:
     """Return the id of a document that a row could overwrite, and that no CDC sink has made."""
     pages = documents(holdings, f"{collection}/")
-    return next((id for page in pages for id, body in page if not is_marked(body)), None)
+    return next((id for page in pages for id, body in page if mark_of(body) is None), None)
 
 
 def key_in_id(root: MappedTable, id: str) -> Key:

@@ -9,14 +9,14 @@ import asyncio
 import concurrent.futures
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeGuard, TypeVar
 
 import msgspec
 from pynori_core.documents import Batch
 
 from pynori import limits
-from pynori.cdc.assembly import FOREIGN, Assembly, Fetch
+from pynori.cdc.assembly import FOREIGN, OF_OTHER_SINK, Assembly, Fetch
 from pynori.cdc.holdings import Content, Holdings
 from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
 from pynori.cdc.setup import Alteration
@@ -42,6 +42,7 @@ Result = TypeVar("Result")
 # The errors by which the database refuses the contents of a commit.
 REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist, DuplicateValue)
 _ERROR_LENGTH_MAX = 500  # characters; the cluster stores them
+_TO_REPLACE = "the row has yet to take over the document with its id"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +53,11 @@ class FailedRow:
     key: Key | None  # of its document
     error: str
     owner_id: str = ""  # The document that has its unique value. It is not stored, since each run retries all failures.
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether the document with the row's id is not the task's. Only this failure records that."""
+        return self.error.endswith((FOREIGN, OF_OTHER_SINK))
 
 
 class TooManyFailures(Exception):
@@ -102,7 +108,7 @@ class Writer:
         self.clock = clock
         self.surroundings = surroundings
         self.failures = failures
-        self._foreign_ids = {lower(id) for id, failure in failures.items() if failure.error.endswith(FOREIGN)}
+        self._foreign_ids = {lower(id) for id, failure in failures.items() if failure.is_foreign}
         # The attempts so far, by collection and key, for the documents that wait for a unique value (`postponed.py`).
         self.postponed: dict[tuple[str, Key], int] = {}
         # The documents that an earlier run has left due for a refresh. They include its postponed and failed ones.
@@ -269,6 +275,14 @@ class Writer:
 
         return self.call(look_up())
 
+    def forget_owners(self) -> None:
+        """Let a retry of the failed rows take over the documents that were in their way."""
+        self._foreign_ids.clear()
+        self.failures = {
+            id: replace(failure, error=_TO_REPLACE) if failure.is_foreign else failure
+            for id, failure in self.failures.items()
+        }
+
     def check_failures(self) -> None:
         if self.has_too_many_failures:
             raise TooManyFailures
@@ -348,7 +362,7 @@ class Writer:
             key = None
         owner_id = cause.document_id if _can_wait(cause, change) else ""
         self.failures[id] = FailedRow(table.collection, key, error, owner_id)
-        if error.endswith(FOREIGN):
+        if self.failures[id].is_foreign:
             self._foreign_ids.add(lower(id))
 
     def _start(self, coroutine: Coroutine[Any, Any, Result]) -> concurrent.futures.Future[Result]:

@@ -121,6 +121,66 @@ def test_a_new_row_does_not_take_a_document_of_the_application(target):
     target.holds("T/", {"1": {"id": 1, "n": 1}, "900": {"id": 900, "own": True}})
 
 
+def run(target, *arguments):
+    result = CliRunner().invoke(command, [arguments[0], f"{target.url}/{target.name}", *arguments[1:]])
+    assert result.exit_code == 0, result.output
+
+
+def reset(target):
+    generation = target.state()["Generation"]
+    run(target, "reset", "legacy")
+    target.becomes(lambda: target.state()["Generation"] > generation, True)
+    target.becomes(lambda: (target.statistics().get("Phase"), target.state()["Refreshing"]), ("streaming", []))
+
+
+@pytest.mark.parametrize("options", [{}, {"replace": True}, {"SkipInitialLoad": True}], ids=str)
+def test_a_reset_does_not_take_a_document_whose_row_has_failed(target, options):
+    target.sql("create table t (id int primary key); create table l (id int primary key, t int)")
+    target.define(root("t", "id", EmbeddedTables=[child("l", "id", "t")]), **options)
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    for key in (21, 22):
+        put_own(target, key)
+    target.sql("insert into t values (21), (22); insert into l values (5, 21)")
+    target.becomes(lambda: sorted(target.failures()), ["T/21", "T/22"])
+    reset(target)
+    assert sorted(target.failures()) == ["T/21", "T/22"]
+    target.sql("delete from t where id = 22; insert into t values (1)")
+    own = {str(key): {"id": key, "own": True} for key in (21, 22)}
+    target.holds("T/", own | {"1": {"id": 1, "l": []}})
+    run(target, "update", "legacy", "--replace")
+    target.holds("T/", own | {"1": {"id": 1, "l": []}, "21": {"id": 21, "own": True, "l": [{"id": 5}]}})
+    target.becomes(target.failures, {})
+
+
+@pytest.mark.parametrize("replace", [False, True])
+def test_a_reset_does_not_take_a_document_whose_row_it_sees_first(target, replace):
+    target.sql("create table t (id int primary key, n int)")
+    target.define(root("t", "id n"), replace=replace)
+    with target.disabled():
+        put_own(target, 21)
+        target.sql("insert into t values (21, 1)")
+        run(target, "reset", "legacy")
+    target.becomes(lambda: list(target.failures()), ["T/21"])
+    assert target.documents("T/") == {"21": {"id": 21, "own": True}}
+    run(target, "retry", "legacy", "--discard")
+    target.becomes(target.failures, {})
+    target.sql("update t set n = 2")
+    target.holds("T/", {"21": {"id": 21, "own": True, "n": 2}})
+
+
+def test_a_failure_ends_when_the_applications_document_is_deleted(target):
+    target.sql("create table t (id int primary key)")
+    target.define(root("t", "id"))
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    put_own(target, 21)
+    target.sql("insert into t values (21)")
+    target.becomes(lambda: list(target.failures()), ["T/21"])
+    target.ask("DELETE", "~/docs?id=T/21")
+    run(target, "retry", "legacy")
+    target.holds("T/", {"21": {"id": 21}})
+    target.becomes(target.failures, {})
+
+
 def test_another_script_needs_a_choice(target):
     target.sql("create table t (id int primary key); insert into t values (1)")
     target.define(root("t", "id"))

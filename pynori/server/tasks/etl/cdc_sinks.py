@@ -15,6 +15,8 @@ from concurrent.futures import Future
 from contextlib import closing, suppress
 from typing import Any
 
+import msgspec
+
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, orphans_prefix_of
 from pynori.cdc.capture import Capture, Plan
@@ -54,6 +56,7 @@ STREAM_START_S_MAX = 10.0  # a repair waits this long for a running task to begi
 STREAM_LOOK_S = 0.02
 
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
+_REPLACEMENTS = "Replacements"  # in a position: the `Replacement.count` that its failures were stored with
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
     "Compare with `pynori etl verify`. `pynori etl reset` removes the task's documents without a row, unless another "
@@ -103,6 +106,7 @@ class CdcSink(Pipeline):
         self._host = ClusterHost(site.database, site.state, site.clock)
         self._slot_key = slot_key(site.database_id, self.first_id)
         self._state_name: str = task.get(STATE_NAME) or self.task_name
+        self._replacement_count = 0  # of the definition, once it has run
         self._activity = Activity()
         self._holdings: Holdings | None = None  # of the last run
         self._is_running = False
@@ -117,14 +121,19 @@ class CdcSink(Pipeline):
         progress = self.stored()
         self.is_working = False
         # The stored failures are dropped if a user has asked to discard them since they were saved.
-        kept_failures = progress.failures if progress.discards == self.discards else []
+        latest = msgspec.convert(self._status().get(self.name, {}), Progress)
+        kept_failures = latest.failures if latest.discards == self.discards else []
         failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}
+        if latest.generation != self.generation:  # A reset does not make another's documents the task's.
+            failures = {id: failure for id, failure in failures.items() if failure.is_foreign}
+        sink = parse_sink(self.task)
+        self._replacement_count = sink.replaces.count
         address = await asyncio.to_thread(self.source_address)
         entry = registered_slots(self.site.state).get(self._slot_key)
         self._alterations = alterations_of(entry)
         plan = Plan(
             self._state_name,
-            parse_sink(self.task),
+            sink,
             address,
             self._source_names(),
             self.generation,
@@ -134,7 +143,9 @@ class CdcSink(Pipeline):
         )
         self._holdings = holdings_of(self.site.database)
         writer = Writer(self._holdings, self.site.clock, self, failures)
-        if len(kept_failures) != len(progress.failures):
+        if latest.position.get(_REPLACEMENTS, 0) != self._replacement_count:
+            writer.forget_owners()
+        if progress.failures and not kept_failures:
             await self.report(failures, 0, progress.position.get("LastLsn", ""))
         capture = Capture(plan, writer)
         capture.activity.slot = self._activity.slot
@@ -190,7 +201,7 @@ class CdcSink(Pipeline):
         ]  # fmt: skip
         loaded = before.loaded + row_count
         succeeded_at = now if row_count else before.succeeded_at
-        position = {"LastLsn": lsn}
+        position = {"LastLsn": lsn, _REPLACEMENTS: self._replacement_count}
         if row_count > 0:
             self.is_working = True
         await self.save(

@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = "Generations", "Retries", "Discards", "RetriedIds"
 OWNED: Final = "Owned"  # what the task may replace and delete; see `etl/ownership.py`
 SINCE: Final = "Since"  # the database's change vector when the task was created, if it skips older deletions
-STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, SINCE)
+REPLACES: Final = "Replaces"  # which documents the rows of a CDC sink may take over; see `cdc_ownership.py`
+STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, REPLACES, SINCE)
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
 

@@ -15,7 +15,7 @@ from pynori.cluster.model.records import Record
 from pynori.errors import Conflict, InvalidArgument
 from pynori.etl.ownership import merged
 from pynori.server.tasks.etl.kinds import CDC_SINK, Definition, EtlKind
-from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, RETRIES, SINCE
+from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, REPLACES, RETRIES, SINCE
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +34,8 @@ def steering_of_new(record: Record, kind: EtlKind, task: Definition, choices: Ch
     steering: dict[str, Any] = {GENERATIONS: generations, RETRIES: 0, DISCARDS: 0}
     if choices.records_ownership or kind is CDC_SINK:
         steering[OWNED] = {name: [] for name in kind.written_names(task) if choices.replaces}
+    if kind is CDC_SINK:
+        steering[REPLACES] = _replacement(task, None, generations[""], choices)
     return steering
 
 
@@ -76,7 +78,16 @@ def steering_of_changed(
             owned = dict.fromkeys(earlier_names)
     if owned is not None:
         steering[OWNED] = merged(owned, dict.fromkeys(kind.written_names(task) if choices.replaces else (), ()))
+    if kind is CDC_SINK:
+        steering[REPLACES] = _replacement(task, earlier, steering[GENERATIONS][""], choices)
     return steering
+
+
+def _replacement(task: Definition, earlier: Definition | None, generation: int, choices: Choices) -> Any:
+    from pynori.server.tasks.etl.cdc_ownership import replacement_of
+
+    replaces_new = not choices.records_ownership
+    return replacement_of(task, earlier, generation, replaces_all=choices.replaces, replaces_new=replaces_new)
 
 
 def generations_of(kind: EtlKind, task: Definition) -> dict[str, int]:
