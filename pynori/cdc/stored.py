@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 
 from pynori_core.documents import Batch
 
@@ -34,10 +34,10 @@ def documents(holdings: Holdings, prefix: str, until: Mark | None = None) -> Ite
         yield [(id, decode(json)) for id, json in page]
 
 
-def find_unmarked(holdings: Holdings, collection: str) -> str | None:
-    """Return the id of a document that a row could overwrite, and that no CDC sink has made."""
+def find_foreign(holdings: Holdings, collection: str, marks: Container[str | None]) -> str | None:
+    """Return the id of a document that could be in the way of a row, and has none of these marks."""
     pages = documents(holdings, f"{collection}/")
-    return next((id for page in pages for id, body in page if mark_of(body) is None), None)
+    return next((id for page in pages for id, body in page if mark_of(body) not in marks), None)
 
 
 def key_in_id(root: MappedTable, id: str) -> Key:

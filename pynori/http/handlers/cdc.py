@@ -38,13 +38,16 @@ async def put(request: Request) -> Response:
     """Create a CDC sink, or replace the one that `id` names. Other scripts or another source need `onChange`."""
     from pynori.cdc.slots import OWNER, names_of
     from pynori.etl.targets.sql import SqlTarget
+    from pynori.server.tasks.etl.cdc_ownership import choose_marks, marks_of
     from pynori.server.tasks.etl.cdc_sinks import STATE_NAME, source_address
     from pynori.server.tasks.etl.script_pipeline import check_channel
 
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
     site = request.server.databases.find(request.database_name).etl.site
+    location: tuple[str, ...] = ()
     if connection_string := CDC_SINK.connection_string(record, task):
-        await asyncio.to_thread(source_address, connection_string, request.server.databases.etl_folders)
+        address = await asyncio.to_thread(source_address, connection_string, request.server.databases.etl_folders)
+        location = address.location
         check_channel(site, SqlTarget, task, connection_string)
         etl.admit_channel(request, task)
     await asyncio.to_thread(_compile, site.database, task)
@@ -68,9 +71,11 @@ async def put(request: Request) -> Response:
     for other in sinks:
         if other is not earlier and to_lower(str(other.stored.get(STATE_NAME))) == to_lower(task["Name"]):
             raise InvalidArgument(f"the CDC sink '{other.name}' still keeps its state under this name")
+    taken_marks = {entry for sink in sinks for entry in marks_of(sink.stored).items()}
+    task["Marks"] = choose_marks(task, earlier.stored if earlier else None, location, taken_marks)
     choices = choices_of(request)
     if choices.records_ownership and not choices.replaces:
-        await _refuse_other_documents(site.database, task, earlier.stored if earlier else None)
+        await _refuse_other_documents(site.database, task, earlier.stored if earlier else None, taken_marks)
     task |= {OWNER: group, "Postgres": {"PublicationName": names.publication, "SlotName": names.slot}}
     return await etl.define(request, CDC_SINK, task)
 
@@ -150,22 +155,23 @@ def _compile(database: Database, task: Mapping[str, Any]) -> None:
 
 
 async def _refuse_other_documents(
-    database: Database, task: Mapping[str, Any], earlier: Mapping[str, Any] | None
+    database: Database, task: Mapping[str, Any], earlier: Mapping[str, Any] | None, taken_marks: set[tuple[str, str]]
 ) -> None:
-    """Raise Conflict if the load of a new collection could overwrite documents of the application."""
+    """Raise Conflict if a new collection has documents of the application, or of a removed sink with another source."""
     from pynori.cdc.definition import parse_sink
-    from pynori.cdc.stored import find_unmarked
+    from pynori.cdc.stored import find_foreign
     from pynori.server.tasks.etl.cdc_shards import holdings_of
 
     sink, holdings = parse_sink(task), holdings_of(database)
+    marks: set[str | None] = {*sink.marks.values(), *(mark for _, mark in taken_marks)}
     if sink.skip_initial_load:  # which says that the documents of the rows exist already
-        return
+        marks.add(None)
     known = {to_lower(str(as_object(table).get("CollectionName"))) for table in as_list((earlier or {}).get("Tables"))}
     for collection in (table.collection_name for table in sink.tables if to_lower(table.collection_name) not in known):
-        if id := await asyncio.to_thread(find_unmarked, holdings, collection):
+        if id := await asyncio.to_thread(find_foreign, holdings, collection, marks):
             raise Conflict(
-                f"the collection '{collection}' has documents that no CDC sink has written, such as '{id}'. Choose "
-                "another collection. To let rows take over the documents with their ids, add --replace to "
+                f"the collection '{collection}' has documents that are not from this source, such as '{id}'. "
+                "Choose another collection. To let rows take over the documents with their ids, add --replace to "
                 "`pynori etl capture` (replace=true over HTTP)."
             )
 
