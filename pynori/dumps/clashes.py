@@ -2,7 +2,8 @@
 
 A *clash* is an element of the dump for which the database has something else: another document under the same id,
 another value of a counter, another definition of an index, and so on. What is equal is no clash, so an interrupted
-import can be repeated. An element that cannot be read is none either, since the import leaves it out.
+import can be repeated. A new rule that would remove the database's own data is a clash too (`removals.py`).
+An element that cannot be read is none either, since the import leaves it out.
 
 The same pass counts the stored documents that came from this dump, to tell whether the database has any others.
 """
@@ -19,9 +20,10 @@ from pynori_core.documents import key_of
 
 from pynori import limits
 from pynori.documents.counters import Counter
-from pynori.documents.export.lookups import overwrites_entries, snapshot_with
+from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
 from pynori.documents.names import find_named
+from pynori.documents.revisions import history, ticks_of
 from pynori.documents.series.commands import bounds_of, is_incremental
 from pynori.documents.series.times import time_of
 from pynori.dumps import legacy
@@ -41,6 +43,7 @@ from pynori.dumps.elements import (
 from pynori.dumps.indexes import definition_of, without_analyzers
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.reader import SECTIONS, DumpReader
+from pynori.dumps.removals import Removal, id_digest, new_removals, own_example
 from pynori.dumps.segments import entries_of, read_segment, summed
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Writes
@@ -53,6 +56,7 @@ DOCUMENTS = "documents"
 EXTENSIONS = "counters or time series"
 VALUES = "compare-exchange values"
 DEFINITIONS = "definitions"
+REMOVALS = "new rules that would remove its own data"
 
 
 class ClashSearch:
@@ -74,6 +78,8 @@ class ClashSearch:
         self._unseen_collections = set(writes.options.collections)
         self._spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump is skipped
         self._indexes: dict[str, dict[str, Any]] = {}  # by name
+        self._removals: list[Removal] = []
+        self._imported_ids: set[int] = set()  # the `id_digest` of each document that may have come from this dump
 
     def run(self) -> None:
         """Read the whole dump. Raise Conflict if it has clashes, and InvalidArgument if it lacks a named collection."""
@@ -81,6 +87,7 @@ class ClashSearch:
             **dict.fromkeys(("Docs", "Results"), self._check_document),
             **dict.fromkeys(("Tombstones", "DocsDeletions"), self._check_tombstone),
             **dict.fromkeys(("CompareExchange", "CmpXchg", "CompareExchangeTombstones"), self._check_value),
+            "RevisionDocuments": self._note_revision,
             "Conflicts": self._check_version,
             "CounterGroups": self._check_counters,
             "Counters": self._check_share,
@@ -100,6 +107,7 @@ class ClashSearch:
                         if check is not None and (section in ("Docs", "Results") or not self._options.replaces):
                             check(text)
         self._check_indexes()
+        self._check_removals()
         self._refuse()
 
     def _refuse(self) -> None:
@@ -172,6 +180,19 @@ class ClashSearch:
             self._add(DOCUMENTS, f"'{metadata.id}'")
             return
         self.imported_count += has_same_time
+        if has_same_time and not self._options.replaces:
+            self._imported_ids.add(id_digest(metadata.id))
+
+    def _note_revision(self, text: bytes) -> None:
+        """Note the id of a deleted document, if the database has the dump's revision of that deletion."""
+        if not self._has_documents or b"DeleteRevision" not in text:
+            return
+        metadata = metadata_of(text)
+        if metadata.has_flag("DeleteRevision") and 0 < len(metadata.id.encode()) <= limits.ID_SIZE_BYTES_MAX:
+            with snapshot_with(self._database, metadata.id) as snapshot:
+                newest = next(history(snapshot, metadata.id), None)
+            if newest is not None and ticks_of(newest) == metadata.ticks:
+                self._imported_ids.add(id_digest(metadata.id))
 
     def _was_deleted(self, id: str) -> bool:
         """Return whether an id without a document has a tombstone."""
@@ -264,6 +285,16 @@ class ClashSearch:
                 with suppress(BadRequest):
                     for rule in self._on_loop(partial(self._target.replaced_rules, name, value)):
                         self._add(DEFINITIONS, rule)
+                    if self._has_documents and self._options.is_admin:
+                        self._removals += new_removals(name, self._on_loop(self._target.stored_record).get(name), value)
+
+    def _check_removals(self) -> None:
+        for removal in self._removals:
+            if self._database.neighbours is None:
+                if (id := own_example(self._database, removal, self._imported_ids)) is not None:
+                    self._add(REMOVALS, f"{removal.name}, for '{id}'")
+            elif self._on_loop(partial(count_documents, self._database)) > self.imported_count:
+                self._add(REMOVALS, removal.name)
 
     def _check_subscription(self, text: bytes) -> None:
         state = decoded(text, dict[str, Any])

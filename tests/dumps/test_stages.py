@@ -11,6 +11,7 @@ import pynori
 from pynori import limits
 from tests.dumps.remote import Remote, document, dump_of
 from tests.dumps.test_verbs import run as run
+from tests.sharding.databases import running_cluster
 
 RULES = {"Default": {"MinimumRevisionsToKeep": 3}}
 IDS = ("As/1", "Bs/1", "Bs/deleted", "Bs/old")
@@ -41,7 +42,7 @@ def moment(run, new) -> str:
 
 
 @pytest.mark.parametrize("option", ["", "--replace"])
-@pytest.mark.parametrize("first_stage", ["--collection As", "--only Documents --only DatabaseRecord", ""])
+@pytest.mark.parametrize("first_stage", ["--collection As", "--only Documents,DatabaseRecord", ""])
 def test_a_second_import_ends_like_a_whole_one(run, new, moment: str, first_stage: str, option: str) -> None:
     whole, staged = new(), new()
     run(f"import s.ravendbdump --database {whole.name}")
@@ -92,3 +93,51 @@ def test_a_dump_that_is_too_large_to_compare_can_still_replace(run, moment, monk
     run("import s.ravendbdump --folder to --replace")
     with pynori.open("to") as db:
         assert db.get("Bs/1")["version"] == 3
+
+
+REMOVING = {
+    "Expiration": {"Disabled": False},
+    "TimeSeries": {"Collections": {"cs": {"RawPolicy": {"RetentionTime": {"Value": 86_400, "Unit": "Second"}}}}},
+    "Revisions": RULES,
+}
+
+
+@pytest.mark.parametrize("field", REMOVING)
+def test_a_new_rule_does_not_remove_the_own_data_of_a_database(run, new, field: str) -> None:
+    """It is accepted beside data that it does not govern, and for data of the dump."""
+    governed, unaffected, staged = new(), new(), new()
+    for db in (governed, unaffected):
+        put(db, "Ds/1", 1)
+    metadata = {"@collection": "Cs", "@expires": "2999-01-01T00:00:00Z"}
+    governed.call("PUT", "docs?id=Cs/1", json={"@metadata": metadata})
+    entry = {"Timestamp": "2020-01-01T00:00:00Z", "Values": [1]}
+    governed.call("POST", "timeseries?docId=Cs/1", json={"Name": "x", "Appends": [entry]})
+    governed.batch({"Type": "ForceRevisionCreation", "Id": "Cs/1"})
+    Path("rule.ravendbdump").write_bytes(dump_of(DatabaseRecord={field: REMOVING[field]}, Docs=[document("new")]))
+    said = run(f"import rule.ravendbdump --database {governed.name}", 6).output
+    assert f"{field}, for 'cs/1'".lower() in said.lower() and "--replace" in said
+    assert not governed.record().get(field) and "new" not in governed.documents()
+    run(f"import rule.ravendbdump --database {unaffected.name}")
+    run(f"import rule.ravendbdump --database {governed.name} --replace")
+    run(f"export --database {governed.name} -o all.ravendbdump")
+    run(f"import all.ravendbdump --database {staged.name} --only Documents,RevisionDocuments,TimeSeries")
+    run(f"import all.ravendbdump --database {staged.name}")
+    assert all(db.record()[field] for db in (governed, unaffected, staged))
+
+
+def test_the_revisions_of_a_document_that_the_dump_has_deleted_are_not_own_data(run, new, moment: str) -> None:
+    staged = new()
+    run(f"import s.ravendbdump --database {staged.name} --only Documents,RevisionDocuments")
+    run(f"import s.ravendbdump --database {staged.name}")
+    assert staged.record()["Revisions"] and len(staged.revisions("Bs/deleted")) == 3
+
+
+def test_a_sharded_database_with_own_documents_refuses_a_new_rule(run, tmp_path: Path) -> None:
+    dump = dump_of(DatabaseRecord={"Expiration": REMOVING["Expiration"]}, Docs=[document("a"), document("b")])
+    with running_cluster(tmp_path / "cluster", 1) as cluster:
+        for stored_id, status in (("own", 409), ("a", 200)):
+            db = cluster.create(2)
+            with (target := Remote(db.url, existing_name=db.name)).http:
+                target.load(dump_of(Docs=[document(stored_id)]))
+                target.load(dump, status, Replace=False)
+                assert bool(target.record().get("Expiration")) == (status == 200)
