@@ -153,6 +153,8 @@ class DocumentImport:
         for metadata, json in self._selection.transformed(waiting):
             if json is None:
                 self._skip(metadata)
+                if self._options.transforms_versions:
+                    self._writes.skipped_by_script.add(lower(metadata.id))
                 continue
             with self._writes.item(KIND, f"document '{metadata.id}'"):
                 if not self._keep_stored(metadata, json):

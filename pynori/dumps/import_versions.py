@@ -89,7 +89,8 @@ class VersionImport:
             return
         if not self._takes("RevisionDocuments", json, metadata.collection_renamed_to or metadata.collection_name):
             return
-        if (transformed := self._selection.transform_version(metadata.id, json)) is None:
+        is_skipped = lower(metadata.id) in self._writes.skipped_by_script
+        if is_skipped or (transformed := self._selection.transform_version(metadata.id, json)) is None:
             self._writes.result.skip("RevisionDocuments")
             return
         json = transformed

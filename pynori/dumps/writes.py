@@ -83,6 +83,7 @@ class Writes:
         self.options = options
         self.result = result
         self.spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump was skipped
+        self.skipped_by_script: set[str] = set()  # lower-case ids of documents whose revisions are skipped with them
         self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
         # The rules under which the database keeps a history of its own, which the import must not rewrite.
         self.revision_rules = RevisionRules()

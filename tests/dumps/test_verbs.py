@@ -151,3 +151,14 @@ def test_a_script_covers_revisions_and_conflicts(run, new) -> None:
     assert len(copy.versions("torn")) == 2
     assert MARKER.encode() not in gzip.decompress(copy.export(CompressionAlgorithm="Gzip"))
     assert "in conflict" in run(f"export --database {served.name} --documents-only", 6).output
+
+
+def test_a_script_that_skips_a_document_skips_its_revisions(run, new) -> None:
+    source, target = new(), new()
+    source.call("POST", "admin/revisions/config", json={"Default": {"MinimumRevisionsToKeep": 9}})
+    for id, is_private in (("a", False), ("a", True), ("b", False)):
+        source.call("PUT", f"docs?id={id}", json={"private": is_private, "@metadata": {"@collection": "Users"}})
+    Path("skip.js").write_text("if (this.private) throw 'skip'")
+    run(f"export --database {source.name} -o all.ravendbdump")
+    run(f"import all.ravendbdump --database {target.name} --script skip.js")
+    assert [len(target.revisions(id)) for id in "ab"] == [0, 1]
