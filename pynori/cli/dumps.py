@@ -17,7 +17,8 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
 from pynori.cli.keys import given_key, key_of, with_keys
-from pynori.cli.named_database import ending_on_errors, requiring_whole_database
+from pynori.cli.named_database import ending_on_errors, is_served_encrypted, requiring_whole_database
+from pynori.cli.server import server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of
@@ -69,6 +70,26 @@ def check_target(database: str | None, given: Mapping[str, Any]) -> None:
     if database is not None:
         local = {"folder": given.get("folder"), "key_file": has_folder_key()}
         refuse_options(local, list(local), "a server's --database")
+
+
+def require_encrypted_target(database: str | None, url: str, given: Mapping[str, Any]) -> None:
+    """Raise UsageError unless the target of an import is encrypted, or would be created so."""
+    if database is None:
+        with ending_on_errors():
+            is_encrypted = key_of(given["folder"]) is not None
+    else:
+        with server_at(url) as client:
+            try:
+                is_encrypted = is_served_encrypted(client, database)
+            except RequestFailed as error:
+                if error.status != 404:
+                    raise
+                is_encrypted = False
+    if not is_encrypted:
+        raise click.UsageError(
+            "the file is encrypted, and the target is not. Use --in-the-clear, or import into an encrypted database "
+            "(a new folder takes --key-file)."
+        )
 
 
 def has_folder_key() -> bool:

@@ -80,6 +80,7 @@ class _FileOrUrl(click.Path):
 @click.option("--query", metavar="SQL", help="A query on a SQL database, instead of --table.")
 @_import_options
 @dumps.dump_options
+@click.option("--in-the-clear", is_flag=True, help="Import an encrypted file into a database that is not encrypted.")
 def command(
     file: Path | str, database: str | None, url: str, create: bool, dry_run: bool = False, table: str | None = None,
     query: str | None = None, **given: Any,
@@ -138,6 +139,8 @@ def _import_file(
         stream = stack.enter_context(nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb"))
         source = stack.enter_context(closing(Source(stream, file.name, encrypted=dumps.has_folder_key())))
         key = dumps.dump_key(given) if is_sealed(source.open().read(len(MAGIC))) else None
+        if key is not None and not dry_run and not given.get("in_the_clear"):
+            dumps.require_encrypted_target(database, url, given)
         if key is not None and not dumps.has_dump_name(file):
             plain = read_sealed(source.packed(), key, "the file")
             source = stack.enter_context(closing(Source(plain, file.name, encrypted=True)))

@@ -52,6 +52,9 @@ def test_an_encrypted_database_stays_encrypted(certificates, tmp_path: Path) -> 
         export = ("export", "--database", "vault", "-o", tmp_path / "vault.jsonl")
         assert "--in-the-clear" in run(node, operator, *export, code=2)
         run(node, operator, *export, "--output-key-file", key)
+        importing = ("import", tmp_path / "vault.jsonl", "--dump-key-file", key, "--database")
+        assert "--in-the-clear" in run(node, operator, *importing, "plain", "--create", code=2)
+        run(node, operator, *importing, "vault")
         copy = ("copy", f"{node.url}/vault")
         for target in (f"{node.url}/new", tmp_path / "folder"):
             run(node, operator, *copy, target, "--target-key-file", key)

@@ -186,7 +186,7 @@ def test_the_outputs_of_an_encrypted_database_stay_encrypted(tmp_path: Path) -> 
     assert "--in-the-clear" in run(*query, code=exit_codes.WRONG_USAGE).output and not file.exists()
     run(*query, "--output-key-file", key_file)
     assert b"PAR1" not in file.read_bytes() and stat.S_IMODE(file.stat().st_mode) == 0o600
-    again = "--dump-key-file", key_file, "--folder", tmp_path / "copy", "--create"
+    again = "--dump-key-file", key_file, "--folder", tmp_path / "copy", "--create", "--in-the-clear"
     run("import", file, *again, "--id-field", "none", code=exit_codes.PARTLY_DONE)
     rejected = tmp_path / "things.parquet.rejected.jsonl"
     assert b"swordfish" not in rejected.read_bytes()

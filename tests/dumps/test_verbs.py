@@ -58,7 +58,7 @@ def test_the_ids_of_a_folder_go_on(run, new) -> None:
     run("export --folder shop -o a.bin --format dump --gzip --collection items --script a.js --dump-key-file key")
     copy = new()
     assert "no key was given" in run(f"import a.bin --database {copy.name}", 1).output
-    run(f"import a.bin --database {copy.name} --dump-key-file key")
+    run(f"import a.bin --database {copy.name} --dump-key-file key --in-the-clear")
     assert [each.get("n") for each in copy.documents().values()] == [None, 2, 2]
     assert copy.get("hilo/next", tag="items")["Low"] == 4
 
@@ -162,3 +162,23 @@ def test_a_script_that_skips_a_document_skips_its_revisions(run, new) -> None:
     run(f"export --database {source.name} -o all.ravendbdump")
     run(f"import all.ravendbdump --database {target.name} --script skip.js")
     assert [len(target.revisions(id)) for id in "ab"] == [0, 1]
+
+
+@pytest.mark.parametrize("name", ["all.ravendbdump", "all.jsonl"])
+def test_an_encrypted_file_needs_an_encrypted_target_or_a_choice(run, new, name: str) -> None:
+    Path("key").write_text(KEY.text())
+    Path("key").chmod(0o600)
+    with pynori.open("vault", key=KEY) as db:
+        db.put("things/1", {"secret": MARKER}, collection="Things")
+    run(f"export --folder vault --key-file key --output-key-file key -o {name}")
+    served, command = new(), f"import {name} --dump-key-file key --create"
+    for target in ("--folder plain", f"--database {served.name}"):
+        assert "--in-the-clear" in run(f"{command} {target}", 2).output
+    assert not Path("plain").exists() and not served.documents()
+    run(f"{command} --dry-run")
+    for folder, option, key in (("sealed", "--key-file key", KEY), ("plain", "--in-the-clear", None)):
+        run(f"{command} --folder {folder} {option}")
+        with pynori.open(folder, key=key) as db:
+            assert db.get("things/1")["secret"] == MARKER
+    assert "--in-the-clear" in run(f"{command} --folder plain", 2).output
+    run(f"{command} --folder plain --key-file key", 1)
