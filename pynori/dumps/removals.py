@@ -83,7 +83,7 @@ def _limits_entries(rule: Configuration | None) -> bool:
     if not rule or rule.get("Disabled"):
         return False
     retention = (rule.get("RawPolicy") or {}).get("RetentionTime") or {}
-    return 0 < retention.get("Value", 0) < ENDLESS
+    return 0 < int(retention.get("Value", 0)) < ENDLESS
 
 
 def own_example(database: Database, removal: Removal, imported_ids: Container[int]) -> str | None:
