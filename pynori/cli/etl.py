@@ -19,6 +19,7 @@ from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.etl.definitions import Transform
 from pynori.letters import to_lower
 from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.reporting.commands import format_command, format_options
@@ -87,9 +88,8 @@ def create(
         raise click.UsageError("give the target with --to or --connection")
     source = _text_of(script)
     with remote_at(database) as remote:
-        if collections and not allow_empty:
-            known = remote.call("GET", "/collections/stats", includeEmpty="true")["Collections"]
-            require_collections(collections, known)
+        if not allow_empty:
+            _require_collections(remote, collections, source)
         stored = remote.call("GET", "/admin/connection-strings")
         same_name = [
             candidate
@@ -143,10 +143,12 @@ def create(
 @click.option("--restart", is_flag=True, help="Send all documents again after a change of the script or the target.")
 @click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database run the task without verified TLS.")
 @REPLACE
+@ALLOW_EMPTY
 @with_tls
 def update(
     database: str, name: str, script: IO[bytes] | None, tables: tuple[str, ...], url: str | None,
     max_failures: int | None, keep_position: bool, restart: bool, allow_unencrypted: bool, replace: bool,
+    allow_empty: bool,
 ) -> None:  # fmt: skip
     """Change a task. Another script or target needs --keep-position or --restart."""
     changes_definition = script is not None or max_failures is not None or allow_unencrypted or replace
@@ -163,6 +165,8 @@ def update(
             raise click.UsageError("--table applies only to a new script of a SQL task")
         if script is not None:
             _set_script(task, _text_of(script), tables)
+            if task["Transforms"][0]["ApplyToAllDocuments"] and not allow_empty:
+                _require_collections(remote, (), task["Transforms"][0]["Script"])
         if url is not None:
             string = connection_string(url) | {"Name": task["ConnectionStringName"]}
             if string["Type"] != task.get("EtlType", "Sql"):
@@ -384,6 +388,13 @@ def remove(database: str, name: str, dry_run: bool) -> None:
             with suppress(RequestFailed):
                 query = {"connectionString": task["TaskName"], "type": definition.get("EtlType", "Sql")}
                 remote.call("DELETE", "/admin/connection-strings", **query)
+
+
+def _require_collections(remote: Remote, collections: tuple[str, ...], source: str) -> None:
+    """End the program if a script reads an unknown collection, or reads all and has a behavior for an unknown one."""
+    wanted = collections or Transform(SCRIPT_NAME, (), source).behavior_collections().values()
+    if wanted:
+        require_collections(wanted, remote.call("GET", "/collections/stats", includeEmpty="true")["Collections"])
 
 
 def _set_state(database: str, name: str, disables: str) -> None:

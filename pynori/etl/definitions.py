@@ -29,7 +29,9 @@ Definition = Mapping[str, Any]
 UNENCRYPTED: Final = "AllowEtlOnNonEncryptedChannel"
 
 _LOAD_TO: Final = "loadTo"
-_BEHAVIOR = re.compile(r"(?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior")
+_BEHAVIOR = re.compile(r"deleteDocumentsBehavior|(?:deleteDocuments|loadCounters|loadTimeSeries)Of(\w+)Behavior")
+_LIKE_BEHAVIOR = re.compile(r"(?:delete|load).*behaviou?rs?", re.IGNORECASE)
+_DECLARING: Final = ("function", "const", "let", "var")
 
 
 @dataclass(frozen=True)
@@ -66,12 +68,37 @@ class Transform:
 
     def behaviors(self) -> list[str]:
         """Return the names of the behavior functions that the script declares with the keyword `function`."""
-        return self._declared_behaviors("function")
+        return self._declared(_BEHAVIOR, "function")
 
     def delete_behaviors(self) -> list[str]:
         """Return the delete behaviors that the script defines, also in a form that `behaviors` does not recognize."""
-        names = self._declared_behaviors("function", "const", "let", "var")
+        names = self._declared(_BEHAVIOR, *_DECLARING)
         return [name for name in names if name.startswith("deleteDocuments")]
+
+    def behavior_collections(self) -> dict[str, str]:
+        """Return the collection of each behavior function that is for a single one, by the function's name."""
+        matches = filter(None, map(_BEHAVIOR.fullmatch, self.behaviors()))
+        return {match[0]: match[1] for match in matches if match[1]}
+
+    def refuse_uncalled_behaviors(self) -> None:
+        """Raise InvalidArgument for what is meant as a behavior function, but would never be called."""
+        for name in self._declared(_LIKE_BEHAVIOR, *_DECLARING):
+            if name in self.behaviors():
+                continue
+            if _BEHAVIOR.fullmatch(name):
+                raise InvalidArgument(f"{name} would never be called. Declare it as `function {name}(...)`.")
+            is_used_by_script = sum(token.kind == NAME and token.value == name for token in self._code.tokens) > 1
+            if not is_used_by_script:
+                raise InvalidArgument(
+                    f"{name} would never be called. Name it deleteDocumentsBehavior, or deleteDocumentsOf, "
+                    "loadCountersOf or loadTimeSeriesOf followed by a collection and Behavior."
+                )
+        for name, collection in self.behavior_collections().items():
+            if self.collections and to_lower(collection) not in map(to_lower, self.collections):
+                raise InvalidArgument(
+                    f"{name} would never be called, because the script reads {', '.join(self.collections)} and not "
+                    f"'{collection}'. Correct the function's name, or remove it."
+                )
 
     def mentions(self, *functions: str) -> bool:
         """Return whether the script may call one of these functions or methods."""
@@ -111,10 +138,10 @@ class Transform:
         """Return the names `loadTo<Name>`. Any word counts, since a script without one sends documents unchanged."""
         return [word for word in self.facts.words if word.startswith(_LOAD_TO) and word != _LOAD_TO]
 
-    def _declared_behaviors(self, *keywords: str) -> list[str]:
+    def _declared(self, pattern: re.Pattern[str], *keywords: str) -> list[str]:
         tokens = self._code.tokens
         names = (name.value for keyword, name in pairwise(tokens) if keyword.text in keywords and name.kind == NAME)
-        return list(dict.fromkeys(filter(_BEHAVIOR.fullmatch, names)))
+        return list(dict.fromkeys(filter(pattern.fullmatch, names)))
 
 
 def _loads(code: Code) -> Iterator[tuple[str | None, list[range]]]:

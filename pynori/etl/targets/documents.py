@@ -114,9 +114,7 @@ class DocumentTarget(HalvingTarget):
         if not string.get("Database") or not string.get("TopologyDiscoveryUrls"):
             raise InvalidArgument("the connection string must have 'Database' and 'TopologyDiscoveryUrls'")
         for transform in (Transform.of(script) for script in task["Transforms"] if not script["Disabled"]):
-            for name in transform.delete_behaviors():
-                if name not in transform.behaviors():
-                    raise InvalidArgument(f"{name} would never be called. Declare it as `function {name}(...)`.")
+            transform.refuse_uncalled_behaviors()
 
     @classmethod
     def address(cls, string: Definition) -> str:
