@@ -71,7 +71,7 @@ def command() -> None:
 )
 @click.option("--format-version", type=click.IntRange(1, 2), help="The format of Parquet files.  [default: 2]")
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
-@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database feed a target without verified TLS.")
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database send or store data in the clear.")
 @REPLACE
 @ALLOW_EMPTY
 @click.option("--node", help="The node that runs it while that node is available.")
@@ -141,7 +141,7 @@ def create(
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
 @click.option("--keep-position", is_flag=True, help="Apply a new script or target only to later changes.")
 @click.option("--restart", is_flag=True, help="Send all documents again after a change of the script or the target.")
-@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database run the task without verified TLS.")
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database send or store data in the clear.")
 @REPLACE
 @ALLOW_EMPTY
 @with_tls

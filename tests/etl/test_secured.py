@@ -163,3 +163,37 @@ def test_the_command_lets_an_existing_task_go_on_without_verified_tls(node, cert
         wait_until(lambda: node.root.call("GET", f"{BASE}/docs?startsWith=Received/")["Results"])
     etl("remove")
     wait_until(lambda: not postgresql.execute("select 1 from pg_replication_slots where database = current_database()"))
+
+
+def test_an_encrypted_database_is_not_stored_in_the_clear_unless_that_is_chosen(node, certificates, folder):
+    node.root.call("POST", "/admin/secrets?name=safe", b"B" * 42 + b"A=", 201)
+    node.root.call("PUT", "/admin/databases?name=safe", {"DatabaseName": "safe", "Encrypted": True}, 201)
+    node.create("open")
+    node.root.call("PUT", f"{BASE}/docs?id=secrets/1", {"@metadata": {"@collection": "Secrets"}}, 201)
+
+    def create(name, url, *words, script="loadToSecrets(this)"):
+        tls = ("--certificate", str(certificates.server_path), "--authority", str(certificates.authority_path))
+        words = ("--to", url, "--collection", "Secrets", "--script", "-", *words, *tls)
+        return CliRunner().invoke(command, ["create", f"{node.url}/vault", name, *words], input=script)
+
+    def has_copy(database):
+        return bool(node.root.call("GET", f"/databases/{database}/docs?startsWith=secrets/")["Results"])
+
+    for refused in (
+        create("refused", f"{node.url}/open"),
+        create("refused", f"{node.url}/open", "--replace"),
+        create("refused", "sqlite:///secrets.db"),
+        create("refused", "parquet:///secrets", script="loadToSecrets(noPartition(), this)"),
+    ):
+        assert refused.exit_code and "--allow-unencrypted" in refused.output
+    assert create("safe", f"{node.url}/safe").exit_code == 0
+    wait_until(lambda: has_copy("safe"))
+
+    node.root.call("DELETE", "/admin/databases", {"DatabaseNames": ["safe"], "HardDelete": True})
+    node.create("safe")
+    node.root.call("PUT", f"{BASE}/docs?id=secrets/2", {"@metadata": {"@collection": "Secrets"}}, 201)
+    wait_until(lambda: "--allow-unencrypted" in str(node.root.call("GET", f"{BASE}/etl/stats?name=safe")))
+    assert not has_copy("safe") and not has_copy("open")
+
+    assert create("open", f"{node.url}/open", "--allow-unencrypted").exit_code == 0
+    wait_until(lambda: has_copy("open"))

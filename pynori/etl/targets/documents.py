@@ -21,8 +21,8 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, da
 from pynori.documents.contents import read_chunk
 from pynori.documents.handovers import Handovers
 from pynori.documents.stream.readers import Departure
-from pynori.errors import InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
-from pynori.etl.definitions import Definition, Transform
+from pynori.errors import Conflict, InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
+from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.ownership import Owned, other_data, unclaimed
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
@@ -81,6 +81,10 @@ class _Listing(msgspec.Struct, rename="pascal"):
 
 class _Statistics(msgspec.Struct, rename="pascal"):
     collections: dict[str, int]  # the number of documents in each
+
+
+class _DatabaseInfo(msgspec.Struct, rename="pascal"):
+    is_encrypted: bool
 
 
 class _Lookup(msgspec.Struct, rename="pascal"):
@@ -174,6 +178,8 @@ class DocumentTarget(HalvingTarget):
 
     def claims(self, entries: Sequence[Entry]) -> Owned:
         """Claim the collections that the script writes to. One that reads all claims each when it first meets it."""
+        if self.setting.read_owned() is not None:
+            self._refuse_plaintext()
         transform = self.setting.transform
         names = transform.loaded() or list(transform.collections) or [change.collection for change, _ in entries]
         if not names:
@@ -304,13 +310,17 @@ class DocumentTarget(HalvingTarget):
 
     def _read(self, shape: type[Shape], path: str, query: dict[str, object], body: object = None) -> Shape:
         """Return a response of the target database. With a body, the request is a POST. Raises: Unavailable."""
+        return self._request(shape, database_path(self._name, path, query), body)
+
+    def _request(self, shape: type[Shape], path: str, body: object = None) -> Shape:
+        """Return a response of the target's server, as `_read` does."""
         self.open()
         assert self._client is not None
         try:
             if body is None:
-                response = self._client.request("GET", database_path(self._name, path, query))
+                response = self._client.request("GET", path)
             else:
-                response = self._client.request("POST", database_path(self._name, path, query), encode(body))
+                response = self._client.request("POST", path, encode(body))
             return msgspec.json.decode(response, type=shape)
         except _NO_RESPONSE as error:
             reason = str(error).partition("\n")[0]
@@ -485,6 +495,19 @@ class DocumentTarget(HalvingTarget):
                 raise Refused(reason) from None
         texts.clear()
         attached.clear()
+
+    def _refuse_plaintext(self) -> None:
+        """Raise Conflict if this database is encrypted and the target is not, unless the task allows that.
+
+        Each batch asks again, because another database may have taken the target's name.
+        """
+        if self.setting.database.options.key is None or self.setting.task.get(UNENCRYPTED):
+            return
+        if not self._request(_DatabaseInfo, with_query("/databases", name=self._name)).is_encrypted:
+            raise Conflict(
+                f"the database is encrypted, but {self.address(self.setting.string)} is not. Choose an encrypted "
+                f"target, or add --allow-unencrypted to `pynori etl create` or `update` ('{UNENCRYPTED}' over HTTP)."
+            )
 
     def _refuse_return_task(self, client: HttpClient) -> None:
         """Raise InvalidArgument if this script and one of the target would delete each other's originals."""
