@@ -1,5 +1,6 @@
 """ETL appends partitioned Parquet files to a folder or a bucket, which DuckDB, Polars and pandas read."""
 
+import asyncio
 import errno
 import io
 import os
@@ -322,3 +323,50 @@ def test_only_the_servers_user_can_read_the_files(db, tmp_path):
     db.settle()
     paths = [tmp_path / "out", *(tmp_path / "out").rglob("*")]
     assert {(path.is_dir(), path.stat().st_mode & 0o777) for path in paths} == {(True, 0o700), (False, 0o600)}
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "loadToOrders(noPartition(), this)",
+        "if (!this.n) loadToRest(noPartition(), this); loadTo('Ord' + 'ers', noPartition(), this)",
+    ],
+)
+def test_a_second_task_hides_no_rows_of_the_first(db, new_db, tmp_path, script):
+    other = new_db()
+    task = to_folder(other, tmp_path, script)  # It has nothing to write yet.
+    db.put("orders/1", n=1)
+    to_folder(db, tmp_path, script)
+    db.settle()
+    other.put("orders/1", n=99)
+    assert "--replace" in other.error()
+    assert current(tmp_path, "n") == [(1,)]
+    with pytest.raises(RequestFailed, match=r"already has files of the table 'Orders'.*--replace"):
+        to_folder(other, tmp_path, BY_CITY, name="third")
+
+    other.call("PUT", "/admin/etl", task, id=task["TaskId"], replace=True)
+    wait_until(lambda: current(tmp_path, "n") == [(99,)])
+    assert os.listdir(tmp_path) == ["Orders"]
+
+
+def test_a_table_is_reserved_until_its_first_file_is_written(db, new_db, tmp_path, monkeypatch):
+    is_claiming = threading.Event()
+    may_go_on = threading.Event()
+    claim = Pipeline.claim
+
+    async def claim_slowly(self, claims):
+        is_claiming.set()
+        await asyncio.to_thread(may_go_on.wait, 60)
+        await claim(self, claims)
+
+    monkeypatch.setattr(Pipeline, "claim", claim_slowly)
+    other = new_db()
+    db.put("orders/1", Total=1)
+    other.put("orders/1", Total=99)
+    to_folder(db, tmp_path, BY_CITY)
+    wait_until(is_claiming.is_set)
+    to_folder(other, tmp_path, BY_CITY)
+    assert "--replace" in other.error()
+    may_go_on.set()
+    db.settle()
+    assert rows(tmp_path, "total") == [(1,)]

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Any, Final
 from urllib.parse import quote
@@ -25,14 +25,16 @@ from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.schedule import Schedule
 from pynori.documents.stream.readers import Departure
-from pynori.errors import InvalidArgument, StorageFailed
+from pynori.errors import Conflict, InvalidArgument, StorageFailed
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
+from pynori.etl.ownership import Owned, other_data, unclaimed
 from pynori.etl.script import LOAD, TRANSFORMATION, Entry, Failed, Load
 from pynori.etl.targets import parquet_columns
 from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
 from pynori.etl.targets.parquet_columns import INTEGER, STRING, TYPES, Row, Types
 from pynori.etl.targets.parquet_folders import claim_partition
+from pynori.etl.targets.parquet_reservations import Reservation
 from pynori.letters import to_lower
 from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
 from pynori.runtime.net.address import is_secure
@@ -69,6 +71,7 @@ class ParquetTarget(Target):
     """Writes the objects that a script loads as rows of Parquet tables."""
 
     is_raw = False
+    replaces_data = True  # for readers, who take the latest rows of each id
     batch_items = limits.ETL_PARQUET_ITEMS, limits.ETL_PARQUET_ITEMS
     batch_size_bytes = limits.ETL_PARQUET_FILE_SIZE_BYTES
 
@@ -80,6 +83,7 @@ class ParquetTarget(Target):
         self._format: int = setting.task.get(FORMAT) or 1
         self.takes_deletions = self._format > 1
         self._destinations: list[Destination] = []
+        self._reservations: dict[str, list[Reservation]] = {}  # by table, from its claim to its first file
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
@@ -148,6 +152,34 @@ class ParquetTarget(Target):
     def _is_shard(self) -> bool:
         return self.setting.database.neighbours is not None
 
+    def claims(self, entries: Sequence[Entry]) -> Owned:
+        """Claim each table when it gets its first row. Until then, no table of the script may have files."""
+        filled = dict.fromkeys(load.name for _, loads in entries for load in loads)
+        tables = unclaimed(self.setting.read_owned(), [*self.setting.transform.loaded(), *filled])
+        if not tables:
+            return {}
+        self.open()
+        claimed = [table for table in tables if table in filled]
+        setting = self.setting
+        task = f"{setting.url}/{setting.database_name}/{setting.task['Name']}"
+        folders = [destination for destination in self._destinations if isinstance(destination, Folder)]
+        self._reservations |= {table: [Reservation(folder, table, task) for folder in folders] for table in claimed}
+        try:
+            for table in tables:
+                for reservation in self._reservations.get(table, ()):
+                    reservation.take()
+                for destination, name in self._files_of(table, ending=".parquet"):
+                    raise other_data(str(destination), f"files of the table '{table}'", name)
+        except Conflict:
+            self._release(claimed)
+            raise
+        return dict.fromkeys(map(to_lower, claimed), ())
+
+    def _release(self, tables: Iterable[str]) -> None:
+        for table in tables:
+            for reservation in self._reservations.pop(table, ()):
+                reservation.release()
+
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Build the rows of all entries and group them by partition, and then write one file for each partition."""
         self.open()
@@ -187,6 +219,7 @@ class ParquetTarget(Target):
             self._extend_files(stored_types, types_by_table)
         for (table, folder), partition in partitions.items():
             self._write(folder, types_by_table[table], partition)
+        self._release(table for table, _ in partitions)
         if self._format > 1:
             self._write_deletions(accepted, types_by_table, version)
         self.memory = types_by_table if self._format == 1 else {"Tables": types_by_table, "Version": version}
@@ -337,8 +370,8 @@ class ParquetTarget(Target):
                     with destination.write(name) as file:
                         file.write(content)
 
-    def _files_of(self, table: str) -> Iterator[tuple[Destination, str]]:
-        """Yield the version 2 files of a table. A bucket that the task may write to but not list yields none."""
+    def _files_of(self, table: str, ending: str = _ENDINGS[2]) -> Iterator[tuple[Destination, str]]:
+        """Yield a table's files, by default those of version 2. A bucket that the task may not list yields none."""
         try:
             self._check_folder(self._folder_of(Load(table, {}, ())))
         except Refused:
@@ -350,7 +383,7 @@ class ParquetTarget(Target):
                 if "AccessDenied" not in str(error):
                     raise
                 continue
-            yield from ((destination, name) for name in names if name.endswith(_ENDINGS[2]))
+            yield from ((destination, name) for name in names if name.endswith(ending))
 
     def _write_deletions(self, entries: Sequence[Entry], tables: dict[str, Types], version: int) -> None:
         """Record the documents that have no rows in a table, whether they were deleted or the script loads none."""

@@ -139,7 +139,9 @@ class OutgoingKind(EtlKind):
     def written_names(self, task: Definition) -> list[str]:
         from pynori.etl.definitions import Transform
 
-        transforms = map(Transform.of, task["Transforms"])
+        transforms = [Transform.of(script) for script in task["Transforms"]]
+        if self.string_type == "Olap" and any(transform.computes_names() for transform in transforms):
+            return [EVERY_NAME]
         names = (transform.loaded() or transform.collections or [EVERY_NAME] for transform in transforms)
         return [to_lower(name) for script_names in names for name in script_names]
 
