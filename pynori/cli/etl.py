@@ -14,7 +14,7 @@ from pynori.cli import etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_remote import Remote, Task, remote_at
 from pynori.cli.etl_targets import connection_string, kind_fields, parquet_fields, sql_tables
-from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
+from pynori.cli.known_collections import require_collections
 from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -30,6 +30,9 @@ REPLACE = click.option(
     "--replace",
     is_flag=True,
     help="Accept a target that has other data. What has the id of a document is then replaced or deleted.",
+)
+ALLOW_EMPTY = click.option(
+    "--allow-empty", is_flag=True, help="Accept a collection or a target database that does not exist yet."
 )
 SCRIPT_NAME = "main"  # of the one script that `create` gives a task
 
@@ -121,7 +124,7 @@ def create(
         if not connection:
             remote.call("PUT", "/admin/connection-strings", target)
         try:
-            remote.call("PUT", "/admin/etl", task, replace=replace)
+            remote.call("PUT", "/admin/etl", task, replace=replace, requireTarget=not allow_empty)
         except RequestFailed:
             if not connection:
                 remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=target["Type"])
@@ -158,7 +161,8 @@ def update(
         )
     if keep_position and restart:
         raise click.UsageError("give either --keep-position or --restart")
-    choices = {"onChange": "keep" if keep_position else "restart" if restart else "", "replace": replace}
+    on_change = "keep" if keep_position else "restart" if restart else ""
+    choices = {"onChange": on_change, "replace": replace, "requireTarget": url is not None and not allow_empty}
     with remote_at(database) as remote:
         task = remote.definition(name)
         if tables and (script is None or "SqlTables" not in task):

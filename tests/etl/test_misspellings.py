@@ -1,10 +1,14 @@
 """A misspelt name in the definition of a task is refused before the task writes anything."""
 
+from contextlib import closing
+
 import pytest
 from click.testing import CliRunner
 
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
+from tests.etl.conftest import Db
+from tests.waiting import wait_until
 
 KEEPING = "function deleteDocumentsOfOrdersBehavior(id) { return false }"
 MISSPELT = KEEPING.replace("Orders", "Order")
@@ -46,3 +50,17 @@ def test_a_misspelt_delete_behavior_does_not_empty_an_archive(db, new_db, readin
     db.delete("orders/1")
     db.settle()
     assert archive.documents() == {"orders/1": {"n": 1}}
+
+
+def test_a_target_database_that_does_not_exist(db):
+    db.put("orders/1", n=1)
+    later = f"{db.url}-later"
+    for options in ((), ("--replace",)):
+        refused = etl("create", db.url, "task", "--to", later, *options)
+        assert refused.exit_code and f"there is no database {later}" in refused.output
+    assert etl("create", db.url, "task", "--to", later, "--allow-empty").exit_code == 0
+    assert "was not found" in db.error()
+    refused = etl("update", db.url, "task", "--to", f"{db.url}-other", "--restart")
+    assert refused.exit_code and "--allow-empty" in refused.output
+    with closing(Db(db.server_url, f"{db.name}-later")) as target:
+        wait_until(target.documents)

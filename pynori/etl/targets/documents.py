@@ -21,7 +21,15 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, da
 from pynori.documents.contents import read_chunk
 from pynori.documents.handovers import Handovers
 from pynori.documents.stream.readers import Departure
-from pynori.errors import Conflict, InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
+from pynori.errors import (
+    Conflict,
+    DatabaseDoesNotExist,
+    InvalidArgument,
+    JavaScriptError,
+    ShardUnavailable,
+    Unavailable,
+    with_our_errors,
+)
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.ownership import Owned, other_data, unclaimed
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
@@ -153,6 +161,7 @@ class DocumentTarget(HalvingTarget):
         if self._client is not None:
             return
         reasons = []
+        missing_count = 0  # of the nodes that have no such database
         for url in self._urls:  # which grows meanwhile
             jobs.check()
             try:
@@ -166,9 +175,12 @@ class DocumentTarget(HalvingTarget):
                     self._refuse_return_task(client)
             except _NO_RESPONSE as error:
                 reasons.append(str(error).partition("\n")[0])
+                missing_count += isinstance(error, RequestFailed) and error.wire_name == DatabaseDoesNotExist.wire_name
                 continue
             self._client = HttpClient(url, limits.ETL_TIMEOUT_MS, self.setting.tls)
             return
+        if reasons and missing_count == len(reasons):
+            raise DatabaseDoesNotExist(self._name, f"cannot reach {self.address(self.setting.string)}")
         raise Unavailable(f"cannot reach {self.address(self.setting.string)}: {next(iter(reasons), 'it has no URL')}")
 
     def close(self) -> None:
@@ -179,6 +191,7 @@ class DocumentTarget(HalvingTarget):
     def claims(self, entries: Sequence[Entry]) -> Owned:
         """Claim the collections that the script writes to. One that reads all claims each when it first meets it."""
         if self.setting.read_owned() is not None:
+            self.open()
             self._refuse_plaintext()
         transform = self.setting.transform
         names = transform.loaded() or list(transform.collections) or [change.collection for change, _ in entries]

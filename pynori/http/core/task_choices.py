@@ -22,9 +22,12 @@ def choices_of(request: Request) -> Choices:
 
 
 async def check_target(request: Request, kind: EtlKind, task: dict[str, Any], string: Definition) -> None:
-    """Raise Conflict if the target of a task is seen to have data that the task does not own."""
+    """Raise Conflict if the target of a task is seen to have data that the task does not own.
+
+    With `requireTarget=true`, a target database that does not exist is refused too.
+    """
     from pynori.server.tasks.etl.script_pipeline import refuse_other_data
 
     if isinstance(kind, OutgoingKind):
         site = request.server.databases.find(request.database_name).etl.site
-        await refuse_other_data(site, kind.target_class, task, string)
+        await refuse_other_data(site, kind.target_class, task, string, request.flag("requiretarget", False))

@@ -15,7 +15,7 @@ from pynori_core.documents import DocumentSnapshot, now_ticks
 
 from pynori import limits
 from pynori.documents.stream.follower import Follower
-from pynori.errors import Conflict, InvalidArgument, OperationCanceled, PynoriError, Unavailable
+from pynori.errors import Conflict, DatabaseDoesNotExist, InvalidArgument, OperationCanceled, PynoriError, Unavailable
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
@@ -44,10 +44,14 @@ def check_channel(site: Site, target_class: type[Target], task: Definition, conn
         )
 
 
-async def refuse_other_data(site: Site, target_class: type[Target], task: Definition, string: Definition) -> None:
+async def refuse_other_data(
+    site: Site, target_class: type[Target], task: Definition, string: Definition, must_exist: bool
+) -> None:
     """Raise Conflict at once if a task that is being defined could not claim its target.
 
     Nothing depends on this, since the task checks again before it writes. So a target that is down or slow passes.
+
+    must_exist: also refuse a target database that its server does not know.
     """
     for script in task["Transforms"] if target_class.replaces_data else ():
         setting = Setting(
@@ -65,7 +69,12 @@ async def refuse_other_data(site: Site, target_class: type[Target], task: Defini
             await asyncio.wait_for(asyncio.shield(claims), EARLY_CHECK_S)
         except Conflict:
             raise
-        except (PynoriError, TimeoutError):
+        except (PynoriError, TimeoutError) as error:
+            if must_exist and isinstance(error, DatabaseDoesNotExist):
+                raise Conflict(
+                    f"there is no database {target_class.address(string)}. Create it first, or add --allow-empty to "
+                    "wait for it."
+                ) from None
             return
         finally:
             claims.add_done_callback(lambda done: done.cancelled() or done.exception())
