@@ -99,6 +99,23 @@ def test_a_deletion_spares_the_same_id_in_another_collection(db, new_db):
     assert list(target.documents()) == ["7"] and not db.failures()
 
 
+def test_a_deletion_by_prefix_spares_other_collections(db, new_db):
+    target = new_db()
+    target.put("orders/1/Lines/note", "Notes")
+    db.put("orders/1", lines=[1, 2])
+    script = "for (const n of this.lines) loadToLines({ n })"
+    assert etl(db, "create", "--to", target.url, "--collection", "Orders", script=script).exit_code == 0
+    db.settle()
+    assert sorted(target.documents().values(), key=str) == [{"n": 1}, {"n": 2}, {}]
+    db.put("orders/1", lines=[3])
+    db.settle()
+    assert sorted(target.documents().values(), key=str) == [{"n": 3}, {}]
+    assert etl(db, "verify").exit_code == 0
+    db.delete("orders/1")
+    db.settle()
+    assert list(target.documents()) == ["orders/1/Lines/note"]
+
+
 def test_a_table_with_other_rows_is_refused_also_if_it_comes_later(db, sql):
     db.put("a", n=1)
     db.define_sql(sql.url, SCRIPT, "t", Disabled=True)

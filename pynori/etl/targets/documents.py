@@ -120,6 +120,7 @@ class DocumentTarget(HalvingTarget):
         self._copied_collections = {key_of(name) for name in setting.transform.loaded() if self._source.has(name)}
         self._client: HttpClient | None = None
         self._accepted: Sequence[Entry] = ()  # the last entry of this batch that has put a document
+        self._foreign_collections: list[str] | None = None  # of the target, once the present `write` has asked
 
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
@@ -275,6 +276,7 @@ class DocumentTarget(HalvingTarget):
         with closing(self.setting.database.wide_snapshot()) as snapshot:
             encoded, uploads, size_bytes = list[bytes](), list[Command](), 0
             foreign_keys = cache(partial(self._foreign_keys, entries))
+            self._foreign_collections = None
             for entry in entries:
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
                     self._send(snapshot, encoded, uploads, entries)
@@ -384,11 +386,31 @@ class DocumentTarget(HalvingTarget):
         # The script of its new collection may generate ids further below, under a postfix.
         has_moved = isinstance(change, Departure) and self._has_moved(snapshot, change)
         if not may_have_kept_copies and not has_moved and not self._reads_below(snapshot, prefix):
-            yield command
+            if not self._has_foreign_collections():
+                yield command
+                return
+            for heads in self._owned_pages(prefix):
+                yield from (delete_command(head.id) for head in heads)
             return
-        for heads in self.head_pages(prefix):
+        for heads in self._owned_pages(prefix):
             ids = [head.id for head in heads if not (may_have_kept_copies and self._may_be_kept_copy(snapshot, head))]
             yield from map(delete_command, self._loaded_among(snapshot, prefix, ids))
+
+    def _has_foreign_collections(self) -> bool:
+        """Return whether the target has documents in a collection that is not the task's."""
+        owned = self.setting.read_owned()
+        if owned is None:
+            return False
+        if self._foreign_collections is None:
+            counts = self._read(_Statistics, "/collections/stats", {}).collections
+            self._foreign_collections = unclaimed(owned, (name for name, count in counts.items() if count))
+        return bool(self._foreign_collections)
+
+    def _owned_pages(self, prefix: str) -> Iterator[list[Head]]:
+        """Yield the pages of `head_pages` without the documents of collections that are not the task's."""
+        owned = self.setting.read_owned()
+        for heads in self.head_pages(prefix):
+            yield [head for head in heads if not unclaimed(owned, [head.collection])]
 
     def _is_prefix_taken_over(self, snapshot: DocumentSnapshot, deletion: Departure, prefix: str) -> bool:
         """Return whether the id has moved to the collection of another script, which generates the same prefix."""
