@@ -2,7 +2,8 @@
 
 A task's definition records that in `Owned`: by the lower-case name of each table or collection, the columns that the
 task has filled. A task *claims* a name before its first write to it, which succeeds only while the target has no data
-there, and claims a column before it first fills it. The record is stored before the write, and outlives a reset.
+there, and claims a column before it first fills it, which succeeds only while no row has a value in it. The record is
+stored before the write, and outlives a reset.
 
 A task without the field owns everything that it writes to. Earlier releases and RavenDB's clients create such tasks.
 """
@@ -17,6 +18,7 @@ from pynori.letters import to_lower
 
 Owned = Mapping[str, Sequence[str] | None]  # None stands for all columns
 EVERY_NAME: Final = "*"  # for a task that copies all collections, and may replace what they have at the target
+ANY_COLUMN: Final = "*"  # among the columns of a table: the task may also claim those that have values
 
 
 def unclaimed(owned: Owned | None, names: Iterable[str]) -> list[str]:
@@ -33,6 +35,16 @@ def merged(owned: Owned, claims: Owned) -> Owned:
         earlier = result.get(name, ())
         result[name] = None if earlier is None or columns is None else sorted({*earlier, *columns})
     return result
+
+
+def with_any_column(owned: Owned, names: Iterable[str]) -> Owned:
+    """Return what a task owns once it may replace the data of these tables or collections."""
+    return merged(owned, dict.fromkeys(names, (ANY_COLUMN,)))
+
+
+def without_any_column(owned: Owned) -> Owned:
+    """Return what a task owns once it may no longer claim columns that have values."""
+    return {name: columns and sorted(set(columns) - {ANY_COLUMN}) for name, columns in owned.items()}
 
 
 def other_data(address: str, description: str, example_id: object) -> Conflict:

@@ -162,6 +162,35 @@ def test_rows_are_not_replaced_at_the_cost_of_another_programs_column(db, sql, d
     assert sql.execute("SELECT n FROM t WHERE note = 'theirs'") == [(1,)]
 
 
+@pytest.mark.parametrize("options", [(), ("--replace",)])
+def test_a_new_script_does_not_take_a_column_that_another_program_fills(db, sql, options):
+    sql.execute("CREATE TABLE t (id varchar(20) PRIMARY KEY, n int, spare int DEFAULT 7, note varchar(20))")
+    db.put("a", n=1)
+    assert etl(db, "create", "--to", sql.url, *options, script=SCRIPT).exit_code == 0
+    db.settle()
+    sql.execute("UPDATE t SET note = 'theirs'")
+    assert etl(db, "update", "--restart", script="loadTot({ n: this.n, spare: 8 })").exit_code == 0
+    wait_until(lambda: rows(sql) == [("a", 1, 8, "theirs")])
+    script = "loadTot({ n: this.n, spare: 8, note: 'ours' })"
+    for choice in ("--restart", "--keep-position"):
+        refused = etl(db, "update", choice, script=script)
+        assert refused.exit_code == exit_codes.CONFLICT and "the column 'note'" in refused.output
+    assert etl(db, "update", "--restart", "--replace", script=script).exit_code == 0
+    wait_until(lambda: rows(sql) == [("a", 1, 8, "ours")])
+
+
+def test_a_new_field_does_not_take_a_column_that_another_program_fills(db, sql):
+    sql.execute("CREATE TABLE t (id varchar(20) PRIMARY KEY, n int, note varchar(20))")
+    db.put("a", n=1)
+    db.define_sql(sql.url, "loadTot(this)", "t")
+    db.settle()
+    sql.execute("UPDATE t SET note = 'theirs'")
+    db.put("a", n=2, note="ours")
+    assert "the column 'note'" in db.error() and rows(sql) == [("a", 1, "theirs")]
+    assert etl(db, "update", "--replace").exit_code == 0
+    wait_until(lambda: rows(sql) == [("a", 2, "ours")])
+
+
 def test_a_number_column_does_not_merge_ids(db, sql):
     sql.execute("CREATE TABLE t (id int PRIMARY KEY, n int)")
     db.put_all({"7": {"n": 1}, "007": {"n": 2}, "+7": {"n": 3}})
@@ -208,7 +237,9 @@ def test_another_target_needs_a_choice(db, running):
     assert etl(db, "update", "--to", second.url, "--restart").exit_code == 0
     wait_until(lambda: rows(second) == [("a", 1)])
     db.settle()
-    assert etl(db, "update", "--to", occupied.url, "--keep-position").exit_code == 0
+    refused = etl(db, "update", "--to", occupied.url, "--keep-position")
+    assert refused.exit_code == exit_codes.CONFLICT and "already has rows" in refused.output
+    assert etl(db, "update", "--to", occupied.url, "--keep-position", "--replace").exit_code == 0
     db.put("b", n=2)
     wait_until(lambda: rows(occupied) == [("a", 5), ("b", 2)])
 

@@ -197,6 +197,13 @@ class Dialect(ABC):
         self._cursor.execute(f"SELECT {id} FROM {self._escaped(relation.quoted)} WHERE {id} IS NOT NULL LIMIT 1", [])
         return [value for (value,) in self._cursor.fetchall()]
 
+    def first_ids_with_value(self, relation: Relation, layout: Layout, column: Column, default: str) -> list[Any]:
+        """Return the id of one row that has another value in a column than its default, given as SQL, or nothing."""
+        id = self._name(relation.id_column)
+        condition = f"{id} IS NOT NULL AND {self._differs(column, layout, self._escaped(default))}"
+        self._cursor.execute(f"SELECT {id} FROM {self._escaped(relation.quoted)} WHERE {condition} LIMIT 1", [])
+        return [value for (value,) in self._cursor.fetchall()]
+
     def has_values(self, relation: Relation, layout: Layout, ids: Sequence[str], column: Column, default: str) -> bool:
         """Return whether some row of these documents has another value in a column than its default, given as SQL."""
         differs = self._differs(column, layout, self._escaped(default))

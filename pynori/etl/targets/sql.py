@@ -20,7 +20,7 @@ from pynori.documents.contents import read_content
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition, Transform
-from pynori.etl.ownership import Owned, other_data, unclaimed
+from pynori.etl.ownership import ANY_COLUMN, Owned, other_data, unclaimed
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
 from pynori.etl.targets.base import (
     HELD_DELETION,
@@ -197,6 +197,8 @@ class SqlTarget(HalvingTarget):
             is_new = bool(unclaimed(owned, [name]))
             if new_fields or is_new:
                 columns = self._columns_to_claim(table, new_fields, is_new)
+                if not is_new and ANY_COLUMN not in (recorded or ()):
+                    self._refuse_filled_columns(table, columns)
                 if columns or is_new:
                     claims[name] = columns
         return claims
@@ -212,6 +214,19 @@ class SqlTarget(HalvingTarget):
         if example_ids:
             raise other_data(str(self._dialect.address), f"rows in the table '{table.name}'", example_ids[0])
         return sorted(fields & relation.columns.keys())
+
+    def _refuse_filled_columns(self, table: Table, names: Sequence[str]) -> None:
+        """Raise Conflict if another program has given one of these columns another value than its constant default."""
+        assert self._dialect is not None
+        with sql_errors(self._dialect.address, "cannot read from"):
+            described = self._target_table(table)
+            for column in described.foreign_columns:
+                default = described.constant_defaults.get(column.name) if to_lower(column.name) in names else None
+                if default is None:
+                    continue
+                for id in self._dialect.first_ids_with_value(described.relation, described.layout, column, default):
+                    description = f"values in the column '{column.name}' of '{table.name}', in rows"
+                    raise other_data(str(self._dialect.address), description, id)
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries, and return those that failed.

@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 from pynori.cluster.model.records import Record
 from pynori.errors import Conflict, InvalidArgument
-from pynori.etl.ownership import merged
+from pynori.etl.ownership import with_any_column, without_any_column
 from pynori.server.tasks.etl.kinds import CDC_SINK, Definition, EtlKind
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, REPLACES, RETRIES, SINCE
 
@@ -33,7 +33,7 @@ def steering_of_new(record: Record, kind: EtlKind, task: Definition, choices: Ch
     generations = dict.fromkeys(kind.pipeline_names(task), new_generation(record, 0))
     steering: dict[str, Any] = {GENERATIONS: generations, RETRIES: 0, DISCARDS: 0}
     if choices.records_ownership or kind is CDC_SINK:
-        steering[OWNED] = {name: [] for name in kind.written_names(task) if choices.replaces}
+        steering[OWNED] = with_any_column({}, kind.written_names(task) if choices.replaces else ())
     if kind is CDC_SINK:
         steering[REPLACES] = _replacement(task, None, generations[""], choices)
     return steering
@@ -72,12 +72,15 @@ def steering_of_changed(
 
     owned = earlier.get(OWNED)
     if kind is not CDC_SINK and choices.records_ownership:
-        if is_moved and choices.on_change != "keep":
+        # Rows that have moved with the target cannot be told from those of another program.
+        if is_moved and not (choices.on_change == "keep" and choices.replaces):
             owned = {}
         elif owned is None:
             owned = dict.fromkeys(earlier_names)
+        elif redefined:
+            owned = without_any_column(owned)
     if owned is not None:
-        steering[OWNED] = merged(owned, dict.fromkeys(kind.written_names(task) if choices.replaces else (), ()))
+        steering[OWNED] = with_any_column(owned, kind.written_names(task) if choices.replaces else ())
     if kind is CDC_SINK:
         steering[REPLACES] = _replacement(task, earlier, steering[GENERATIONS][""], choices)
     return steering

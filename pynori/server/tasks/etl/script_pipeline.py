@@ -7,6 +7,7 @@ keeps the tombstones that the script has not sent, since that node may have to t
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
@@ -31,6 +32,7 @@ from pynori.server.tasks.etl.run import Run
 
 TICKS_PER_SECOND: Final = 10_000_000
 EARLY_CHECK_S: Final = 2.0  # how long the definition of a task waits for a look at its target
+SAMPLE_ITEMS: Final = 100  # the documents from which that look learns which columns a script fills
 
 
 def check_channel(site: Site, target_class: type[Target], task: Definition, connection_string: Definition) -> None:
@@ -63,8 +65,13 @@ async def refuse_other_data(
             site.state.tls,
             read_owned=lambda: task.get(OWNED),
         )
-        connection = TargetConnection(target_class(setting), site.clock, Job(site.database.id))
-        claims = asyncio.ensure_future(connection.claims(()))
+        target = target_class(setting)
+        entries: list[Entry] = []
+        if target_class is SqlTarget and task.get(OWNED):
+            with suppress(PynoriError):  # The running task reports the errors of its script.
+                entries = await asyncio.to_thread(Job(site.database.id).step, partial(_first_entries, target))
+        connection = TargetConnection(target, site.clock, Job(site.database.id))
+        claims = asyncio.ensure_future(connection.claims(entries))
         try:
             await asyncio.wait_for(asyncio.shield(claims), EARLY_CHECK_S)
         except Conflict:
@@ -79,6 +86,17 @@ async def refuse_other_data(
         finally:
             claims.add_done_callback(lambda done: done.cancelled() or done.exception())
             connection.abandon(OperationCanceled("the check of the target has ended"))
+
+
+def _first_entries(target: Target) -> list[Entry]:
+    """Return what a target's script makes of the first documents that it reads. Blocks."""
+    database = target.setting.database
+    source = Source(database, target.setting.transform.collections)
+    with closing(database.snapshot()) as snapshot:
+        changes, _ = source.read(snapshot, Position(0, ""), SAMPLE_ITEMS, target.batch_size_bytes)
+        database.widen(snapshot)
+        entries, _ = target.script().run(snapshot, changes)
+    return entries
 
 
 class _EndOfRun(NamedTuple):
