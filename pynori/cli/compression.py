@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, print_json, say, show
@@ -44,10 +45,14 @@ def show_setting(database: str, as_json: bool) -> None:
 @command.command()
 @DATABASE
 @click.argument("collections", nargs=-1)
+@ALLOW_EMPTY
 @with_tls
-def enable(database: str, collections: tuple[str, ...]) -> None:
+def enable(database: str, collections: tuple[str, ...], allow_empty: bool) -> None:
     """Compress exactly these COLLECTIONS and their revisions, or all collections if none is named."""
     with database_at(database) as db:
+        if collections and not allow_empty:
+            compressed = db.compression()
+            require_collections(collections, [*db.collections(), *(compressed if isinstance(compressed, list) else ())])
         db.set_compression(collections or True)
     say(f"later writes to {', '.join(collections) or 'all collections'} are compressed")
 

@@ -1,4 +1,4 @@
-"""Keeps a misspelt collection from becoming a task or a subscription that never sends anything."""
+"""Keeps a misspelt collection from becoming a task, a subscription or a rule that never applies to anything."""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ from pynori import limits
 from pynori.api.schemas import stored_definitions, stored_text
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes
@@ -64,11 +65,14 @@ def show_one(database: str, collection: str) -> None:
 @DATABASE
 @COLLECTION
 @click.argument("file", type=click.File("rb"))
+@ALLOW_EMPTY
 @with_tls
-def set_one(database: str, collection: str, file: IO[bytes]) -> None:
+def set_one(database: str, collection: str, file: IO[bytes], allow_empty: bool) -> None:
     """Refuse later writes that do not fit the JSON Schema in FILE, or on standard input for `-`."""
     text = _read(file)
     with database_at(database) as db:
+        if not allow_empty and stored_text(db.backend.operations, collection) is None:
+            require_collections([collection], db.collections())
         db.collection(collection).set_schema(text)
     say(f"set the schema of {collection}")
 

@@ -145,3 +145,18 @@ def test_the_server_exports_no_unknown_collection(tmp_path: Path, shard_count: i
             assert client.request("GET", f"{path}Emptied") == b""
             with pytest.raises(RequestFailed, match="no collection 'Order'"):
                 client.request("GET", f"{path}Order")
+
+
+def test_no_schema_or_compression_is_set_for_a_misspelt_collection(tmp_path: Path) -> None:
+    folder = tmp_path / "shop"
+    with pynori.open(folder) as db:
+        db.collection("Orders").put({"n": 1})
+    (schema := tmp_path / "schema.json").write_text("{}")
+    for group, action, *rest in (("schema", "set", schema), ("compression", "enable")):
+        refused = run(group, action, folder, "Ordres", *rest, code=exit_codes.NOT_FOUND)
+        assert "Did you mean 'Orders'?" in refused.stderr and "--allow-empty" in refused.stderr
+        run(group, action, folder, "orders", *rest)
+        run(group, action, folder, "Later", *rest, "--allow-empty")
+        run(group, action, folder, "Later", *rest)
+    assert "Ordres" not in run("schema", "list", folder).stdout
+    assert run("compression", "show", folder).stdout == "Later\n"
