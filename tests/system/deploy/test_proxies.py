@@ -206,14 +206,14 @@ def test_curl_fails_for_a_cut_behind_the_example_of_haproxy(proxied: Proxied) ->
 
 def test_the_operator_is_told_once_of_a_proxy_that_speaks_http_1_0(proxied: Proxied) -> None:
     for _ in range(2):
-        assert proxied.curl("nginx", f"{EXPORT}?collection=None", proxied.token).wait() == 0
+        assert proxied.curl("nginx", EXPORT, proxied.token, "--output", "/dev/null").wait() == 0
     wait_until(lambda: proxied.log_path.read_text().count("proxy_http_version 1.1") == 1)
 
 
 def test_a_second_line_of_forwarded_for_does_not_hide_the_client(proxied: Proxied) -> None:
     """HAProxy adds a line of its own to that of an earlier proxy."""
-    path = f"{EXPORT}?collection=None"
-    assert proxied.curl("haproxy", path, proxied.token, "-H", "X-Forwarded-For: 203.0.113.7, 10.1.1.1").wait() == 0
+    options = ("--output", "/dev/null", "-H", "X-Forwarded-For: 203.0.113.7, 10.1.1.1")
+    assert proxied.curl("haproxy", EXPORT, proxied.token, *options).wait() == 0
     wait_until(lambda: any(line.get("address") == "203.0.113.7" for line in audit_lines(proxied.folder / "audit")))
 
 
