@@ -163,7 +163,9 @@ def open_netlink(protocol: int) -> socket.socket | None:
     """Return a non-blocking socket to the Linux kernel, or None on other systems and where a sandbox forbids it."""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
-            return socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, protocol)
+            kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, protocol)
+            kernel.setblocking(False)
+            return kernel
     return None
 
 
