@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
+from pynori.cli.known_collections import ALLOW_EMPTY, collection_names, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, print_json, say, show
@@ -52,7 +52,8 @@ def enable(database: str, collections: tuple[str, ...], allow_empty: bool) -> No
     with database_at(database) as db:
         if collections and not allow_empty:
             compressed = db.compression()
-            require_collections(collections, [*db.collections(), *(compressed if isinstance(compressed, list) else ())])
+            known = [*collection_names(db), *(compressed if isinstance(compressed, list) else ())]
+            require_collections(collections, known)
         db.set_compression(collections or True)
     say(f"later writes to {', '.join(collections) or 'all collections'} are compressed")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import difflib
 import unicodedata
 import warnings
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,13 +18,11 @@ from pynori.cli import exit_codes
 from pynori.cli.explain import parameters_of
 from pynori.cli.files import using
 from pynori.cli.keys import with_keys
+from pynori.cli.known_collections import collection_names
 from pynori.cli.named_database import database_at, is_encrypted_at
 from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
-from pynori.client.backend import ServerBackend
-from pynori.client.http import database_path
-from pynori.client.node import Call
 from pynori.queries.results import tables
 from pynori.rql.ast import SourceKind
 from pynori.rql.parser import parse
@@ -94,21 +91,11 @@ def _require_collection(opened: Database, text: str) -> None:
     source = parse(text).source
     if source.kind is not SourceKind.COLLECTION:
         return
-    names = _collection_names(opened)
+    names = collection_names(opened)
     if lower(source.name) not in map(lower, names):
         near = difflib.get_close_matches(source.name, names, 1)
         hint = f" Did you mean '{near[0]}'?" if near else ""
         end(exit_codes.NOT_FOUND, f"there is no collection '{source.name}'.{hint}")
-
-
-def _collection_names(opened: Database) -> list[str]:
-    """Return the names of all collections, including the empty ones, which `Database.collections` leaves out."""
-    backend = opened.backend
-    if isinstance(backend, ServerBackend):
-        call = Call("GET", database_path(backend.name, "/collections/stats", {"includeEmpty": "true"}))
-        return list(backend.router.send(call)[0].json()["Collections"])
-    with closing(backend.snapshot()) as snapshot:
-        return [name for name, *_ in snapshot.collections()]
 
 
 def _print_table(columns: dict[str, list[Any]]) -> None:

@@ -11,7 +11,7 @@ from pynori import limits
 from pynori.api.schemas import stored_definitions, stored_text
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
+from pynori.cli.known_collections import ALLOW_EMPTY, collection_names, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes
@@ -72,7 +72,7 @@ def set_one(database: str, collection: str, file: IO[bytes], allow_empty: bool) 
     text = _read(file)
     with database_at(database) as db:
         if not allow_empty and stored_text(db.backend.operations, collection) is None:
-            require_collections([collection], db.collections())
+            require_collections([collection], collection_names(db))
         db.collection(collection).set_schema(text)
     say(f"set the schema of {collection}")
 

@@ -10,7 +10,7 @@ import msgspec
 from pynori.api.subscriptions import STARTS, SubscriptionState
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.known_collections import ALLOW_EMPTY, require_collections
+from pynori.cli.known_collections import ALLOW_EMPTY, collection_names, require_collections
 from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -188,7 +188,7 @@ def _change(
         if action != "create" and not (name and db.backend.operations.subscriptions(name)):
             end(exit_codes.NOT_FOUND, f"there is no subscription '{name}'")
         if options.get("Query") and not allow_empty and (collection := criteria_of(options["Query"]).collection):
-            require_collections([collection], db.collections())
+            require_collections([collection], collection_names(db))
         if dry_run:
             show_dry_run(f"{action} the subscription '{name}'")
             return

@@ -9,6 +9,8 @@ from pynori import limits
 from pynori.cli import exit_codes
 from pynori.client.http import HttpClient, RequestFailed
 from tests.backup.test_commands import run
+from tests.compat.make_schemas import unpack_folder
+from tests.compat.make_tables import HERE
 from tests.sharding.databases import running_cluster
 from tests.system.official.conftest import server_url as server_url
 
@@ -160,3 +162,9 @@ def test_no_schema_or_compression_is_set_for_a_misspelt_collection(tmp_path: Pat
         run(group, action, folder, "Later", *rest)
     assert "Ordres" not in run("schema", "list", folder).stdout
     assert run("compression", "show", folder).stdout == "Later\n"
+
+
+def test_a_conflict_does_not_hinder_the_check_of_a_name(tmp_path: Path) -> None:
+    unpack_folder(tmp_path, HERE / "7" / "database.tar.xz")  # The document both/1 is in conflict.
+    run("compression", "enable", tmp_path, "Orders")
+    run("compression", "enable", tmp_path, "Ordres", code=exit_codes.NOT_FOUND)
