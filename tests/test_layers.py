@@ -137,35 +137,54 @@ def test_files_of_an_engine_module_use_earlier_files_only() -> None:
 # ---- the server
 
 
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+
+
+def package_of(module: str) -> str:
+    """Return the package to whose layer a module of Pynori belongs, or "" for `pynori` itself.
+
+    `pynori.upgrade.NAME` belongs to the package NAME if there is one, and otherwise to `runtime`.
+    """
+    _, package, name, *_ = [*module.split("."), "", ""]
+    if package != "upgrade":
+        return package
+    return name if name and (SERVER / name).is_dir() else "runtime"
+
+
 def test_server_packages_use_lower_layers_only() -> None:
     """Imports are absolute and name a package that the table allows, and only its owners import a reserved library."""
     may_use, library_owners = read_layers("packages of the server")
     violations = []
     for path in sorted(SERVER.rglob("*.py")):
-        package = path.relative_to(SERVER).parts[0].removesuffix(".py")
-        if package in ("__init__", "__main__"):
+        package = package_of(module_name(path))
+        if package in ("", "__main__"):
             continue
         assert package in may_use, f"pynori/{package} is in no layer: give it a place in ARCHITECTURE.md"
         for imported in imports_of(path):
             place = f"{path.relative_to(ROOT)}:{imported.line}"
             assert not imported.is_relative, f"{place}: write imports in full"
-            library, _, submodule = imported.module.partition(".")
+            library = imported.module.partition(".")[0]
             if library in library_owners and package not in library_owners[library]:
                 owners = " and ".join(sorted(library_owners[library]))
                 violations.append(f"{place} imports {library}, which belongs to {owners}")
-            other_package = submodule.partition(".")[0]
-            if library == "pynori" and other_package not in {"", package, *may_use[package]}:
+            if library != "pynori":
+                continue
+            modules = [imported.module]
+            if imported.module == "pynori.upgrade":
+                modules = [f"pynori.upgrade.{name}" for name in imported.names]
+            for other_package in set(map(package_of, modules)) - {"", package, *may_use[package]}:
                 violations.append(f"{place} ({package}) imports {other_package}")
     assert not violations, "\n".join(violations)
 
 
-def module_name(path: Path) -> str:
-    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+def import_graph(*folders: Path) -> dict[str, set[str]]:
+    """Return, for each module of the package in the first folder, the other modules of that package that it imports.
 
-
-def import_graph(package: Path) -> dict[str, set[str]]:
-    """Return, for each module of a package, the other modules of the same package that it imports."""
-    paths = {module_name(path): path for path in package.rglob("*.py")}
+    Modules of the package are also looked for in the other folders.
+    """
+    modules = {module_name(path): path for folder in folders for path in folder.rglob("*.py")}
+    paths = {module: path for module, path in modules.items() if package_of(module) == folders[0].name}
     graph: dict[str, set[str]] = {}
     for module, path in paths.items():
         dependencies = set()
@@ -185,7 +204,7 @@ def test_modules_of_a_package_form_no_cycle() -> None:
     cycles = []
     for package in sorted(path for path in SERVER.iterdir() if path.is_dir()):
         try:
-            graphlib.TopologicalSorter(import_graph(package)).prepare()
+            graphlib.TopologicalSorter(import_graph(package, SERVER / "upgrade")).prepare()
         except graphlib.CycleError as error:
             cycles.append(f"{package.name}: {' -> '.join(reversed(error.args[1]))}")
     assert not cycles, "\n".join(cycles)
