@@ -61,7 +61,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: pynori}
       containers:
         - name: pynori
-          image: pynori:0.4.0
+          image: pynori:0.5.0
           args: [serve, "--url=https://0.0.0.0:8080"]
           env:
             - name: POD

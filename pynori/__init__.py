@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from pynori.api.watch import Change, Watch
     from pynori.embed import EmbeddedDatabase
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "marked", "schema_of", "decimal_of", "errors", "__version__",

@@ -8,8 +8,9 @@ import click
 
 import pynori
 from pynori.cli.terminal import AS_JSON, print_json, show
+from pynori.protocol.hello import PROTOCOL
 
-PROTOCOL = "7.2"
+RAVENDB_PROTOCOL = "7.2"
 
 
 @click.command
@@ -21,11 +22,12 @@ def command(as_json: bool) -> None:
     numbers = {
         "pynori": pynori.__version__,
         "data directory format": FORMAT,
-        "protocol": f"RavenDB {PROTOCOL}",
+        "protocol number": PROTOCOL,
+        "protocol": f"RavenDB {RAVENDB_PROTOCOL}",
         "python": platform.python_version(),
     }
     if as_json:
-        print_json(**numbers, **{"file format": FORMAT})  # the name under which version 0.1.0 prints it
+        print_json(**numbers)
         return
     for name, value in numbers.items():
         show(f"{name} {value}")

@@ -10,6 +10,7 @@ PynoriError
 ├── Unavailable ─ DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseDisabled, WritesStopped, NoLeader, Overloaded, ...
 ├── RequestTimeout ─ TimeoutExpired, OutcomeNotKnown                   also a TimeoutError
 ├── Forbidden
+├── ProtocolMismatch
 ├── OperationFailed ─ IndexDoesNotExist, SubscriptionDoesNotExist, JavaScriptError, CompilationError, ...
 └── StorageFailed ─ DiskFull, UnknownOutcome, Corrupt, UnsafeFilesystem
 """
@@ -24,7 +25,7 @@ from pynori.errors.translation import lacks_space as lacks_space
 from pynori.errors.translation import unique_container_error as unique_container_error
 from pynori.errors.translation import with_our_errors as with_our_errors
 
-# Tracebacks and pickles name the public module, in which every release finds the classes.
+# Tracebacks and pickles name the public module, and not the file that defines the classes.
 for _member in vars(classes).values():
     if isinstance(_member, type) and _member.__module__ == classes.__name__:
         _member.__module__ = __name__

@@ -179,6 +179,14 @@ class PayloadTooLarge(LimitExceeded):
     code = "payload_too_large"
 
 
+class ProtocolMismatch(PynoriError):
+    """A client, node or folder holder has another protocol number. The message names both releases."""
+
+    status = 400
+    wire_name = "Pynori.ProtocolMismatchException"
+    code = "protocol_mismatch"
+
+
 class UnsupportedEncoding(BadRequest):
     """The body is compressed in a way that the server does not know."""
 

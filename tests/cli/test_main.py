@@ -11,6 +11,7 @@ from pynori import open as embedded
 from pynori.cli.files import environments
 from pynori.cli.main import VERBS
 from pynori.config import OPTIONS
+from pynori.protocol.hello import PROTOCOL
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -63,7 +64,7 @@ def test_options_and_version_as_json() -> None:
     options = json.loads(pynori("options", "--json").stdout)
     assert options["v"] == 1 and [row["name"] for row in options["options"]] == [option.name for option in OPTIONS]
     version = json.loads(pynori("version", "--json").stdout)
-    assert version["v"] == 1 and version["protocol"] == "RavenDB 7.2"
+    assert version["v"] == 1 and version["protocol"] == "RavenDB 7.2" and version["protocol number"] == PROTOCOL
     text = pynori("options").stdout
     assert all(f"--{spelling}" in text for option in OPTIONS for spelling in option.spellings)
 

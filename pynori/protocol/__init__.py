@@ -1,0 +1,1 @@
+"""What Pynori's clients, nodes and folder holders must agree on to work together."""
