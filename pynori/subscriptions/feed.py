@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -27,6 +27,9 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import wire_time
 from pynori.subscriptions.batches import STREAM_END, Batch, Range, is_plain, read_batch
 from pynori.subscriptions.definitions import Entry, Position, Store
+
+# Returns when this instance has the writes that the other members of its database have accepted so far.
+WaitForMembers = Callable[[], Awaitable[None]]
 
 
 class Strategy(StrEnum):
@@ -72,13 +75,21 @@ class Feed:
     """Distributes one subscription while it has workers on this node. Belongs to the database's event loop."""
 
     def __init__(
-        self, entry: Entry, database: Database, host: Host, store: Store, totals: Totals, feed_count: Callable[[], int]
+        self,
+        entry: Entry,
+        database: Database,
+        host: Host,
+        store: Store,
+        totals: Totals,
+        feed_count: Callable[[], int],
+        wait_for_members: WaitForMembers | None,
     ) -> None:
         self.entry = entry  # Kept up to date. A change of its `Version` ends the feed.
         self.workers: list[Worker] = []
         self.waiting: list[Worker] = []
         self._database, self._host, self._store, self._totals = database, host, store, totals
         self._feed_count = feed_count
+        self._wait_for_members = wait_for_members
         etag, seen = Position.of(entry, database)
         self._free = [Range(etag, STREAM_END, seen)]  # in order
         self._reading = asyncio.Lock()
@@ -141,8 +152,10 @@ class Feed:
     async def next_batch(self, worker: Worker) -> Batch | None:
         """Wait for the worker's next batch. Raises: PynoriError.
 
-        Return None if no documents are left and the worker has asked to end in that case.
+        Return None if no documents are left and the worker has asked to end in that case. That includes the documents
+        which other members had at the call, since the worker's program may have written them there.
         """
+        wait_for_members = self._wait_for_members
         while True:
             async with self._reading:
                 if not worker.ends_when_empty:
@@ -159,6 +172,9 @@ class Feed:
                 await self._store_when_due()
             elif not worker.ends_when_empty:
                 await self._pause()
+            elif wait_for_members is not None:
+                await wait_for_members()
+                wait_for_members = None
             elif len(self._free) == 1:  # Only the empty rest of the stream is left.
                 await self._store_position()
                 return None

@@ -58,7 +58,7 @@ from pynori.subscriptions.definitions import (
     settings_in,
     shown,
 )
-from pynori.subscriptions.feed import Feed, Totals, Worker
+from pynori.subscriptions.feed import Feed, Totals, WaitForMembers, Worker
 from pynori.subscriptions.messages import Renderer
 
 EVERY_COMMIT = b""  # Used as the collection's key for feeds that any commit may concern.
@@ -88,7 +88,10 @@ class _CountedLag(NamedTuple):
 class Subscriptions(Part):
     """The subscriptions of one database. Belongs to the database's event loop."""
 
-    def __init__(self, database: Database, tasks: TaskRunner, store: Store) -> None:
+    def __init__(
+        self, database: Database, tasks: TaskRunner, store: Store, wait_for_members: WaitForMembers | None = None
+    ) -> None:
+        self._wait_for_members = wait_for_members
         self.database = database
         self.store = store
         self.host = tasks.host
@@ -198,7 +201,10 @@ class Subscriptions(Part):
             totals = self._totals.setdefault(key, Totals())
             if not self._feeds:
                 self.database.listen(self._committed)
-            feed = self._feeds[key] = Feed(entry, self.database, self.host, self.store, totals, self._feeds.__len__)
+            feed = Feed(
+                entry, self.database, self.host, self.store, totals, self._feeds.__len__, self._wait_for_members
+            )
+            self._feeds[key] = feed
             self._followers.setdefault(collection, set()).add(feed)
             self._assign()
         self._worker_count += 1

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,7 @@ from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.first_copy import FirstCopy
 from pynori.server.parts.holds import Holds
 from pynori.server.parts.indexes import DatabaseIndexes
+from pynori.server.parts.latest_writes import wait_for_latest_writes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.sharding.instance import DatabaseShard, ShardHost
@@ -129,7 +131,8 @@ class OpenDatabase:
         self._spread_operation_ids()
         self.backups = parts.add(DatabaseBackups(database, state))
         store = ClusterSubscriptions(state, self.name, shard_host.network if shard_host else None)
-        self.subscriptions = parts.add(Subscriptions(database, self.tasks, store))
+        wait_for_members = partial(wait_for_latest_writes, state, self.name, self.replication.side)
+        self.subscriptions = parts.add(Subscriptions(database, self.tasks, store, wait_for_members))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
