@@ -57,6 +57,12 @@ class _Finished(Exception):
     """Ends the iteration normally: no documents are left, the timeout has passed, or the link was closed."""
 
 
+class _Redirected(Unavailable):
+    """Another node serves the subscription."""
+
+    code = "subscription_redirected"
+
+
 class Link:
     """One worker's connection, which reconnects whenever that may help.
 
@@ -97,6 +103,7 @@ class Link:
         deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
         give_up_ms = now_ms() + max(quiet_ms, self._database.options.timeout_ms)
         failures = 0
+        cause: Exception | None = None  # A redirection says less than the failure of the node that it names.
         while not self._closed.is_set():
             try:
                 if self._socket is None:
@@ -109,8 +116,10 @@ class Link:
                 self._disconnect()
                 if isinstance(error, DatabaseDoesNotExist):
                     raise
+                if cause is None or not isinstance(error, _Redirected):
+                    cause = error
                 if now_ms() > give_up_ms:
-                    raise NodesNotReachable(f"no node serves the subscription: {error}") from error
+                    raise NodesNotReachable(f"no node serves the subscription: {cause}") from cause
             self._turn += 1
             failures += 1
             self._closed.wait(min(failures * failures * 5, limits.NODE_PROBE_MS) / 1_000)
@@ -197,6 +206,8 @@ def _reason_in(message: Message) -> Exception:
         return _Finished()
     if data.get("IsForbidden"):
         return Forbidden(text)
+    if data.get("RedirectedTag"):
+        return _Redirected(text)
     if message.status == "Redirect" or data.get("CanReconnect"):
         return Unavailable(text)
     return ENDS[message.status](text) if message.status in ENDS else error_of_code(message.code, text, {})
