@@ -18,7 +18,7 @@ from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
 from pynori.client.backend import ServerBackend
 from pynori.client.http import HttpClient, with_query
-from pynori.runtime.files.folders import OneMemberWarning, OneShardWarning
+from pynori.runtime.files.folders import OneMemberWarning
 from pynori.security.key_ring import is_encrypted
 
 CODES = {
@@ -54,14 +54,13 @@ def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = F
 
 @contextmanager
 def requiring_whole_database(only_reads: bool) -> Iterator[None]:
-    """End the program if the block opens the folder of one shard, whose documents would pass for the database.
+    """Keep the folder of one member of a strong database, if the block opens one, from passing for the database.
 
-    The folder of one member of a strong database may be all that is left of it. So a command that only reads
-    may use it, and exits with 8. One that writes is refused, because the node would put its writes aside.
+    It may be all that is left. So a command that only reads may use it, and exits with 8. One that writes is refused,
+    because the node would put its writes aside.
     """
     try:
         with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("error", OneShardWarning)
             warnings.simplefilter("always" if only_reads else "error", OneMemberWarning)
             yield
         for doubt in caught:
@@ -71,8 +70,6 @@ def requiring_whole_database(only_reads: bool) -> Iterator[None]:
                 warnings.showwarning(doubt.message, doubt.category, doubt.filename, doubt.lineno)
     except OneMemberWarning as warning:
         end(exit_codes.FAILED, f"{warning} Nothing was changed. Use the database through its server.")
-    except OneShardWarning as warning:
-        end(exit_codes.FAILED, f"{warning}. Use the database through its server, or rescue it with `pynori salvage`.")
 
 
 def is_served_encrypted(client: HttpClient, name: str) -> bool:

@@ -23,6 +23,7 @@ from pynori.errors import (
     DatabaseDoesNotExist,
     DatabaseInUse,
     DiskFull,
+    IncompleteResult,
     InvalidArgument,
     PynoriError,
     StorageFailed,
@@ -32,7 +33,7 @@ from pynori.errors import (
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder, real_path, with_real_paths
-from pynori.runtime.files.folders import OneMemberWarning, OneShardWarning, sync_directory
+from pynori.runtime.files.folders import OneMemberWarning, sync_directory
 from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
@@ -78,10 +79,12 @@ def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
     return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None, key=key)
 
 
-def open_store(directory: Path, create: bool, key: Key | None = None, read_only: bool = False) -> DocumentStore:
+def open_store(
+    directory: Path, create: bool, key: Key | None = None, read_only: bool = False, *, allow_partial: bool = False
+) -> DocumentStore:
     """Open the database in a folder. If the folder is missing or empty and `create` is set, create one.
 
-    Raises DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, WrongKey or StorageFailed.
+    Raises DatabaseInUse, DatabaseDoesNotExist, IncompleteResult, InvalidArgument, WrongKey or StorageFailed.
     """
     location = real_path(directory)
     if not read_only:
@@ -93,7 +96,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
             store = DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=read_only)
             with ExitStack() as opened:
                 opened.callback(store.close)
-                _keep_to_shard(store, location)
+                _keep_to_shard(store, location, allow_partial)
                 _warn_of_strong_member(store, location)
                 opened.pop_all()
             return store
@@ -143,14 +146,17 @@ def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
         )
 
 
-def _keep_to_shard(store: DocumentStore, directory: Path) -> None:
-    """If the folder is one shard of a database, warn, and make the ids of other shards errors, as its server does."""
+def _keep_to_shard(store: DocumentStore, directory: Path, allow_partial: bool) -> None:
+    """Refuse the folder of one shard. With `allow_partial`, make the ids of other shards errors, as its server does."""
     with DocumentSnapshot(store) as snapshot:
         note = snapshot.extension(Kind.NOTE, *BUCKETS_NOTE)
     if note is None:
         return
+    if not allow_partial:
+        raise IncompleteResult(
+            f"'{directory}' is one shard of a sharded database, and has only a part of its documents. Use the database "
+            "through its server, rescue this part with `pynori salvage`, or open it with allow_partial=True."
+        )
     from pynori.cluster.model import sharding
 
     store.hold_only(sharding.bitmap(sharding.union([msgspec.json.decode(note.body)])))
-    message = f"'{directory}' is one shard of a sharded database, and has only a part of its documents"
-    warnings.warn(message, OneShardWarning, stacklevel=1)

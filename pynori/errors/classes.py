@@ -707,7 +707,7 @@ class IndexDiscarded(OperationFailed):
 
 
 class IncompleteResult(OperationFailed):
-    """A result would lack documents, because they are in conflict or could not be indexed. The message names one."""
+    """A result would lack documents: they are in conflict, could not be indexed, or are in another shard's folder."""
 
     wire_name = "Pynori.IncompleteResultException"
     code = "incomplete_result"

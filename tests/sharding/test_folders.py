@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 import pynori
-from pynori.errors import WrongShard
+from pynori.errors import IncompleteResult, WrongShard
 from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
@@ -64,9 +64,9 @@ def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
     with pytest.raises(Refused, match=rf"but not {db.name}\$1"):
         db.server.ask("PUT", "/admin/databases", {}, name=db.name)
 
-    with pytest.warns(UserWarning, match="only a part of its documents"):
-        folder = pynori.open(folder_of(cluster, db, 0))
-    with folder:
+    with pytest.raises(IncompleteResult, match="only a part of its documents"):
+        pynori.open(folder_of(cluster, db, 0))
+    with pynori.open(folder_of(cluster, db, 0), allow_partial=True) as folder:
         assert folder.get(own)["Kept"]
         with pytest.raises(WrongShard):
             folder.get(foreign)

@@ -36,10 +36,6 @@ class OneMemberWarning(UserWarning):
     """The folder that was opened is one member of a strong database."""
 
 
-class OneShardWarning(UserWarning):
-    """The folder that was opened is one shard of a sharded database."""
-
-
 def read_headers(descriptor: int) -> list[bytes]:
     """Return both copies of a data file's header, without validating them (ext/FORMAT.md)."""
     return [os.pread(descriptor, _HEADER_SIZE_BYTES, offset) for offset in _HEADER_OFFSETS]
