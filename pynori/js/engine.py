@@ -44,6 +44,7 @@ from pynori.limits import (
 )
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.system.borrowed import explain_unusable
+from pynori.runtime.system.isolation import isolate
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import Locked
@@ -202,7 +203,7 @@ def load_engine() -> None:
     if module is None or module.origin is None:
         raise ImportError(explain_unusable(["quickjs-ng"], "JavaScript", "the module _quickjs"))
     try:
-        load_library(module.origin)
+        load_library(isolate(module.origin, "JS_GetVersion"))
     except ImportError as error:
         message = explain_unusable(["quickjs-ng"], "JavaScript", error)
         if ".abi3." not in module.origin:  # Python prefers the module of the same name that `quickjs` installs.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import threading
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -13,18 +14,20 @@ from pynori_core.rpc import load_library
 from pynori.errors import CannotStart
 from pynori.runtime.files import filesystem
 from pynori.runtime.system.borrowed import explain_unusable, system_library
+from pynori.runtime.system.isolation import isolate
 
 SYSTEM_LIBRARY = system_library("nghttp2", 14)
 _lock = threading.Lock()
 
 
+@functools.cache
 def require_library() -> None:
     """Load the library, unless it is loaded. Raises: CannotStart, which says how to install it."""
     causes = []
     with _lock:
         for path in (*_bundled(), SYSTEM_LIBRARY):
             try:
-                return load_library(os.fsencode(path))
+                return load_library(os.fsencode(isolate(path, "nghttp2_strerror")))
             except OSError as error:
                 causes.append(str(error))
     cause = "; ".join(causes)

@@ -35,18 +35,18 @@ def _find_lz4() -> tuple[int, ...]:
         raise ImportError(explain_unusable(["lz4"], "the storage engine", error), name="lz4") from None
 
 
-def _zstd_extension() -> str:
-    """Return the file of Python's extension for Zstandard, without the cost of importing it. "" is the interpreter."""
+def _zstd_extension() -> list[str]:
+    """Return the file of Python's extension for Zstandard, if it has one, without the cost of importing it."""
     if sys.version_info >= (3, 14):
         extension = find_spec("_zstd")
     else:
         package = find_spec("backports.zstd")
         extension = package and PathFinder.find_spec("_zstd", package.submodule_search_locations)
-    return str(extension.origin) if extension and extension.has_location else ""
+    return [str(extension.origin)] if extension and extension.has_location else []
 
 
 def _install_zstd() -> None:
-    for path in (_zstd_extension(), system_library("zstd", 1)):
+    for path in (*_zstd_extension(), system_library("zstd", 1)):
         with contextlib.suppress(ImportError):
             zstd_install(find_addresses(path, ZSTD_EXPORTS))
             return

@@ -57,17 +57,19 @@ def install_cipher() -> None:
     sodium()
     try:
         path = str(import_module("nacl._sodium").__file__)
-        addresses = find_addresses(path, _EXPORTS)
+        *addresses, initialize = find_addresses(path, (*_EXPORTS, "sodium_init"))
     except ImportError as error:
         raise BadRequest(explain_unusable(["pynacl"], "encryption", error)) from None
-    if not _gives_the_vector(ctypes.CDLL(path)):
+    ctypes.CFUNCTYPE(ctypes.c_int)(initialize)()  # PyNaCl has not done this for a private copy (`isolation.py`).
+    if not _gives_the_vector(*addresses[:2]):
         raise BadRequest(explain_unusable(["pynacl"], "encryption", "a working XChaCha20-Poly1305"))
     cipher_install(*addresses)
 
 
-def _gives_the_vector(library: ctypes.CDLL) -> bool:
+def _gives_the_vector(encrypt_address: int, decrypt_address: int) -> bool:
     """Return whether the library reproduces the published test vector, working in place as the engine does."""
-    encrypt, decrypt = library[_EXPORTS[0]], library[_EXPORTS[1]]
+    encrypt = ctypes.CFUNCTYPE(ctypes.c_int)(encrypt_address)
+    decrypt = ctypes.CFUNCTYPE(ctypes.c_int)(decrypt_address)
     data, tag = ctypes.create_string_buffer(_VECTOR_PLAIN), ctypes.create_string_buffer(len(_VECTOR_TAG))
     size = ctypes.c_ulonglong(len(_VECTOR_PLAIN))
     additional_data = (_VECTOR_BOUND, ctypes.c_ulonglong(len(_VECTOR_BOUND)))

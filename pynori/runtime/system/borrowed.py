@@ -9,6 +9,8 @@ from __future__ import annotations
 import ctypes
 import sys
 
+from pynori.runtime.system.isolation import isolate
+
 # The versions that the tests run with, as in ci/constraints.txt.
 WORKING_VERSIONS = {
     "cryptography": "51.0.1",
@@ -21,12 +23,12 @@ WORKING_VERSIONS = {
 
 
 def find_addresses(path: str, names: tuple[str, ...]) -> tuple[int, ...]:
-    """Return the addresses of functions in a shared object, or in the libraries that it is linked with.
+    """Return the addresses of one library's functions, given its file or a shared object that is linked with it.
 
-    The path "" stands for the interpreter. Raises: ImportError, if the file cannot be loaded or lacks a function.
+    Raises: ImportError, if the file cannot be loaded or lacks a function.
     """
     try:
-        library = ctypes.CDLL(path or None)
+        library = ctypes.CDLL(isolate(path, names[0]))
     except OSError as error:
         raise ImportError(str(error)) from None
     addresses = []
