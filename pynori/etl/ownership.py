@@ -5,7 +5,7 @@ task has filled. A task *claims* a name before its first write to it, which succ
 there, and claims a column before it first fills it, which succeeds only while no row has a value in it. The record is
 stored before the write, and outlives a reset.
 
-A task without the field owns everything that it writes to. Earlier releases and RavenDB's clients create such tasks.
+A task without the field owns everything that it writes to. RavenDB's clients create such tasks.
 """
 
 from __future__ import annotations
