@@ -69,6 +69,7 @@ class Destination:
     shard_id: str = ""  # the id of the group of a shard in another database, for a link of a `FanOut`
     buckets: bytes | None = field(default=None, repr=False)  # the only buckets that such a group is sent
     bytes_per_second: int = 0  # for all links of this instance that have it, while they catch up; 0: no limit
+    allows_unencrypted: bool = False  # An encrypted database may feed it, although it is not encrypted itself.
 
     @property
     def is_within_cluster(self) -> bool:
@@ -569,6 +570,8 @@ async def _connect(
         raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
     kind = INTERNAL if destination.is_internal else EXTERNAL
     full_hello = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
+    if database.options.key is not None and not destination.is_within_cluster and not destination.allows_unencrypted:
+        full_hello["needs_encryption"] = True
     if destination.successor:
         full_hello["successor"] = destination.successor
     if destination.shard_id:

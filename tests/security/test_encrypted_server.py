@@ -396,3 +396,27 @@ def test_staged_rows_reach_no_file_in_the_clear(certificates: Certificates, sett
 
     asyncio.run(run())
     assert not files_with(settings["data_dir"])
+
+
+def test_replication_feeds_an_unencrypted_database_only_if_that_is_allowed(
+    certificates: Certificates, settings: dict[str, Any]
+) -> None:
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node:
+            await node.server.databases.create({"DatabaseName": "Open"}, 1)
+            target = node.server.databases.find("Open").database
+            await create(
+                node, RavenConnectionStrings={"open": {"Database": "Open", "TopologyDiscoveryUrls": [node.url]}}
+            )
+            route, task = "/databases/Vault/admin/tasks/external-replication", {"ConnectionStringName": "open"}
+            task_id = (await ok(node, "POST", route, {"Watcher": task}))["TaskId"]
+            async with asyncio.timeout(120):
+                while "Choose an encrypted target" not in str(await ok(node, "GET", "/databases/Vault/tasks")):
+                    assert target.get("notes/1") is None
+                    await asyncio.sleep(0.02)
+            await ok(
+                node, "POST", route, {"Watcher": task | {"TaskId": task_id, "AllowEtlOnNonEncryptedChannel": True}}
+            )
+            await until(lambda: target.get("notes/1") is not None)
+
+    asyncio.run(run())

@@ -13,6 +13,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.task_definitions import TaskDefinition, json_to_edit
 from pynori.errors import InvalidArgument
+from pynori.etl.definitions import UNENCRYPTED
 from pynori.http.authentication.backup_rights import admit_backup
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -130,6 +131,11 @@ async def put(request: Request) -> Response:
     definition = request.json_object().get(kind.body_field)
     if not isinstance(definition, dict):
         raise InvalidArgument(f"the body must contain '{kind.body_field}', the definition of a task")
+    if request.server.state.records.is_encrypted(request.database_name):
+        if request.is_from_ravendb_client:  # RavenDB lets an encrypted database feed any other one.
+            definition[UNENCRYPTED] = True
+        elif definition.get(UNENCRYPTED):
+            request.require(Permission.OPERATOR, "replication from an encrypted database to an unencrypted one")
     return await define(request, kind, named(kind, definition))
 
 

@@ -33,6 +33,7 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
 from pynori.errors import Forbidden, InvalidArgument, OperationFailed, PynoriError, Unavailable
+from pynori.etl.definitions import UNENCRYPTED
 from pynori.letters import to_lower
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
@@ -240,6 +241,11 @@ class DatabaseReplication(Replication, Part):
             self._check_group({**hello, "group": hello["shard"]})
         if hello.get("asks"):
             return tell_position(self._database, hello)
+        if hello.get("needs_encryption") and self._database.options.key is None:
+            raise Forbidden(
+                f"the sender is encrypted, but database '{self._database.name}' is not. Choose an encrypted target, or "
+                f"let an operator set '{UNENCRYPTED}' in the task."
+            )
         if hello.get("kind") == INTERNAL:
             self._check_node(hello)
             if self._is_shut_out(hello):

@@ -11,6 +11,7 @@ from typing import Any, Final
 from pynori.cluster.model.stored_json import as_list
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument
+from pynori.etl.definitions import UNENCRYPTED
 from pynori.parts.runner import Task
 from pynori.replication.outgoing import Destination
 from pynori.replication.replication import Replication
@@ -58,6 +59,7 @@ def destination_of(record: Mapping[str, Any], task: ReplicationTask) -> Destinat
         is_internal=False,
         task_id=task.id,
         delay_ms=task.delay_ms,
+        allows_unencrypted=bool(task.stored.get(UNENCRYPTED)),
     )
 
 

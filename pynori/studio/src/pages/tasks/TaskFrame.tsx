@@ -99,9 +99,9 @@ export function TaskFrame<Definition, Draft extends Common, Stored>(props: Frame
         />
         {KINDS[type].stringType && <ConnectionChoice database={database} type={type} draft={draft} change={change} />}
         {children}
-        {group?.IsEncrypted && isPipeline(type) && (
+        {group?.IsEncrypted && (isPipeline(type) || type === "Replication") && (
           <Field
-            label="Allow a connection that is not encrypted"
+            label={`Allow a ${isPipeline(type) ? "connection" : "target"} that is not encrypted`}
             {...checkbox(draft.AllowEtlOnNonEncryptedChannel)}
             onChange={(value) => change({ AllowEtlOnNonEncryptedChannel: Boolean(value) })}
           />
