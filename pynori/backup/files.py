@@ -94,9 +94,9 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     # The digests of all blocks of this backup, whether they are stored in this file or in earlier ones (`blocks.py`).
     blocks: bytes
     samples: tuple[Sample, ...] = ()
-    # Why the file may not hold the database's latest state. It is "" if there is no reason, and None in version 0.1.0.
+    # Why the file may not hold the database's latest state. It is "" if there is no reason, and None if unknown.
     doubt: str | None = None
-    # The id that all instances of the database share. It is "" in a backup of version 0.4.0 or earlier.
+    # The id that all instances of the database share. It is "" if the file does not say.
     group: str = ""
     # The groups from whose backups the database descends, if those had an empty change vector.
     empty_ancestors: tuple[str, ...] = ()

@@ -14,13 +14,14 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from pynori.backup.files import Summary
+from pynori.upgrade.backup import continues_without_group
 
 EMPTY_ANCESTOR_POSITION = "empty ancestor/"  # Followed by the `identity_of` a backup without a change vector.
 
 
 @dataclass(frozen=True, slots=True)
 class _Database:
-    """The backups of one database, oldest first. Those of version 0.4.0 and earlier are grouped by instance instead."""
+    """The backups of one database, oldest first. Those that name no group are collected by instance instead."""
 
     summaries: list[Summary]
 
@@ -35,8 +36,7 @@ class _Database:
         has_seen = has_seen or identity_of(earlier_last) in self.summaries[-1].empty_ancestors
         if first.group and earlier_last.group:
             return has_seen and earlier_last.made_at <= first.made_at
-        # The instances of one database take turns, and their files do not say that they belong together.
-        return has_seen or first.database_id == earlier_last.database_id
+        return continues_without_group(first, earlier_last, has_seen)
 
 
 def identity_of(summary: Summary) -> str:

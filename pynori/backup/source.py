@@ -25,7 +25,7 @@ class Origin:
     host: str = ""  # the name of the machine, which tells what a loopback URL means
     urls: tuple[str, ...] = ()
     group: str = ""  # the id of its group of instances
-    copy_count: int = 0  # its replication factor, or 0 in a backup of version 0.4.0 or earlier
+    copy_count: int = 0  # its replication factor, or 0 if that is not known
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ class Table(msgspec.Struct, rename="pascal", frozen=True):
     case_sensitive_keys: bool = False
     # `parse_sink` sets the following fields of a root table.
     mark: str = ""  # what its documents have in their metadata
-    owns_unmarked: bool = False  # an earlier release has created the sink
+    owns_unmarked: bool = False  # the definition has no `Owned`
     is_replacing: bool = False  # its loads may take over any document
     has_documents: bool = False  # the sink has `SkipInitialLoad`, which says that the documents of its rows exist
 

@@ -16,7 +16,7 @@ from pynori.errors import DocumentConflict, OperationFailed
 
 STATES = "@cdc-states"
 VERSION = 1
-# A minor version adds only optional fields. An earlier release can read the state, and writes it without them.
+# A minor version adds only optional fields.
 MINOR_VERSION = 2
 
 

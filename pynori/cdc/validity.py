@@ -11,13 +11,13 @@ from dataclasses import dataclass
 
 import msgspec
 
-from pynori.cdc.assembly import orphans_prefix
 from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
 from pynori.cdc.state import State
 from pynori.cdc.writer import Writer
 from pynori.runtime.reporting import log
 from pynori.sql.postgresql import Session
+from pynori.upgrade.cdc import why_stale_without_fingerprints
 
 Observations = Mapping[MappedTable, Observation]
 SHARED = "another CDC sink fills the collection too"
@@ -65,7 +65,7 @@ def why_stale(session: Session, writer: Writer, root: MappedTable, observations:
     fingerprints = writer.state.collections[root.collection].fingerprints
     for index, table in enumerate(root.walk()):
         if fingerprints is msgspec.UNSET:
-            reason = _why_stale_in_version_1_0(writer, table)
+            reason = why_stale_without_fingerprints(writer, table)
         else:
             reason = observations[table].why_changed(session, fingerprints[index])
         if reason:
@@ -85,17 +85,3 @@ def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:
     """Note in the state that a root table has to be loaded again."""
     log.info("cdc", f"the collection '{root.collection}' is loaded again: {reason}", db=writer.database.name)
     writer.state.collections[root.collection].digest = ""
-
-
-def _why_stale_in_version_1_0(writer: Writer, table: MappedTable) -> str:
-    """Return why a table that a state of version 1.0 describes has to be loaded again, or "".
-
-    The release that writes such a state, which has no fingerprints, reads no inheriting tables. It also compares
-    keys as they print.
-    """
-    if len(table.source.published_members) > 1:
-        return "the rows of the tables that inherit from it are missing"
-    has_orphans = table.has_free_scale and writer.holdings.count(orphans_prefix(table.root), 1)
-    if table.casts or table.link_casts or has_orphans:
-        return "its keys print differently from those that refer to them"
-    return ""

@@ -15,7 +15,6 @@ from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say, show
 
 FINDINGS_MAX = 100  # about the extensions of one database
-FORMAT_EXTENDED = 5  # of tables that may hold some
 
 
 @click.command
@@ -72,11 +71,11 @@ def check_of_database(environment: Path) -> list[str]:
     """Return the problems in a database's tables or, if those are sound, in the extensions of its documents."""
     from pynori_core.documents import DocumentStore
     from pynori_core.storage import Env
-    from pynori_core.tools import check_documents, tables_format
+    from pynori_core.tools import check_documents, is_extended_database
 
     with Env.open(str(environment), read_only=True, key=key_of(environment)) as env, env.read() as txn:
         findings = check_documents(txn)
-        if findings or tables_format(txn) < FORMAT_EXTENDED:
+        if findings or not is_extended_database(txn):
             return findings
     from pynori.documents.extension_check import check_extensions
 

@@ -36,10 +36,11 @@ from pynori.importer.other_kinds import is_dump
 from pynori.importer.preview import preview
 from pynori.importer.reader import Reader, open_reader
 from pynori.importer.rejected import SUFFIX as REJECTED_SUFFIX
-from pynori.importer.resume import Place, State, digest
+from pynori.importer.resume import Place, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
+from pynori.importer.state import State
 from pynori.importer.target import DatabaseFacts, Refused, Stored, Target, Write, blames_document
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem

@@ -17,7 +17,7 @@ RAVENDB_PROTOCOL = "7.2"
 @AS_JSON
 def command(as_json: bool) -> None:
     """Print the versions of Pynori, the data directory layout, the protocol and Python."""
-    from pynori.server.process.data_directory import FORMAT
+    from pynori.upgrade.server.directory_format import FORMAT
 
     numbers = {
         "pynori": pynori.__version__,

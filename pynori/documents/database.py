@@ -78,6 +78,7 @@ from pynori.schemas.child import SchemaChild
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
+from pynori.upgrade.documents import open_upgraded
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
@@ -215,9 +216,9 @@ class Database:
     async def open(
         cls, directory: Path, name: str, options: DatabaseOptions, *, clock: Clock | None = None
     ) -> Database:
-        """Open the database in a directory, recovering it first."""
+        """Open the database in a directory, recovering and upgrading it first."""
         make = functools.partial(
-            DocumentStore.open, str(directory), options.node_tag, key=options.key,
+            open_upgraded, directory, options.node_tag, key=options.key,
             allow_unsafe_filesystem=options.allow_unsafe_filesystem,
         )  # fmt: skip
         await _in_thread(functools.partial(finish_replacement, directory))

@@ -72,9 +72,7 @@ def _without_time(rule: Configuration) -> Configuration:
 
 
 def _table(configuration: Configuration, member: str) -> Mapping[str, Any]:
-    """Return the rules of a member by collection, without malformed ones. Versions up to 0.2.0 stored schemas
-    unchecked.
-    """
+    """Return the rules of a member by collection, without the malformed ones that a stored record may have."""
     table = configuration.get(member)
     if not isinstance(table, Mapping):
         return {}
@@ -94,7 +92,7 @@ def _disable_one_by_one(schemas: Configuration) -> Configuration:
 
 
 def _merge_compression(stored: Configuration, imported: Configuration) -> Configuration:
-    """Return a setting that compresses the collections of both. Versions up to 0.3.0 stored it unchecked."""
+    """Return a setting that compresses the collections of both. The stored one may be malformed."""
     stored_names = stored["Collections"] if isinstance(stored.get("Collections"), list) else []
     names = {to_lower(name): name for name in (*stored_names, *imported["Collections"]) if isinstance(name, str)}
     has_all = imported["CompressAllCollections"] or stored.get("CompressAllCollections") is True

@@ -32,9 +32,8 @@ from pynori.runtime.files.bound_folder import real_path
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
-FORMAT = 1
-# Of `indexes.json` with a nested or case-insensitive unique rule. Version 0.3.0 would write without enforcing that.
-FORMAT_WITH_NEW_RULES = 2
+DEFINITIONS_FORMAT = 2
+CONFIGURATION_FORMAT = 1
 COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
     "index.put": commands.put_together,
     "index.put_auto": commands.put_auto,
@@ -93,7 +92,7 @@ class FolderDefinitions:
         self._enforce: Callable[[list[UniqueRule]], None] = lambda rules: None
         self.index_directory = None if directory is None else directory / INDEXES
         self._path = None if directory is None else directory / DEFINITIONS
-        self._saved = Saved(FORMAT)
+        self._saved = Saved(DEFINITIONS_FORMAT)
         self._analyzers: dict[str, str] = {}
         self._is_of_server = False
         if self._path is not None and filesystem.exists(self._path):
@@ -142,7 +141,7 @@ class FolderDefinitions:
         """Run one of COMMANDS and save the definitions. Return 0 in place of a raft index, and the command's result."""
         change = _Change(self._saved)
         result = COMMANDS[command](change, fields, 0)
-        saved = _saved_of(change.tables["Indexes"], change.tables["AutoIndexes"])
+        saved = Saved(DEFINITIONS_FORMAT, change.tables["Indexes"], change.tables["AutoIndexes"])
         if self._is_of_server and saved.indexes != self._saved.indexes:
             raise OperationFailed(
                 "this folder belongs to a server, which stores its index definitions. Change them there."
@@ -155,14 +154,9 @@ class FolderDefinitions:
         return 0, result
 
 
-def _saved_of(static: Table, automatic: Table) -> Saved:
-    is_plain = all(rule.is_plain for rule in rules_of(static.values()))
-    return Saved(FORMAT if is_plain else FORMAT_WITH_NEW_RULES, static, automatic)
-
-
 def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
     """Write the index definitions of a folder that no process has open."""
-    _write(directory / DEFINITIONS, _saved_of(static, automatic), key)
+    _write(directory / DEFINITIONS, Saved(DEFINITIONS_FORMAT, static, automatic), key)
 
 
 def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
@@ -173,7 +167,7 @@ def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any
 
 
 def save_configuration(directory: Path, record: dict[str, Any], key: Key | None) -> None:
-    _write(directory / CONFIGURATION, Configured(FORMAT, record), key)
+    _write(directory / CONFIGURATION, Configured(CONFIGURATION_FORMAT, record), key)
 
 
 def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stored:
@@ -183,8 +177,8 @@ def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stor
         raise StorageFailed(f"{real_path(path)} cannot be read: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Corrupt(f"{real_path(path)} is damaged: {error}. Delete it, and {repair} again.") from error
-    latest = FORMAT_WITH_NEW_RULES if shape is Saved else FORMAT
-    if not FORMAT <= saved.format <= latest:
+    latest = DEFINITIONS_FORMAT if shape is Saved else CONFIGURATION_FORMAT
+    if not 1 <= saved.format <= latest:  # All have the same fields.
         raise StorageFailed(
             f"{real_path(path)} has format {saved.format}, but this version of Pynori reads format {latest}"
         )

@@ -39,6 +39,7 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import resolve
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
+from pynori.upgrade.backup import without_malformed_schemas
 
 # The fields of a record that are not reported as left out, because a folder stores them in its own files or does not
 # need them.
@@ -87,8 +88,7 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
             if restoration.needs_own_id_tag or record.get(OWN_ID_TAGS):
                 mark_restored(store)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
-        if not isinstance(record.get("SchemaValidation"), dict):  # versions up to 0.2.0 stored any value
-            record = {**record, "SchemaValidation": None}
+        record = without_malformed_schemas(record)
         fields = (*CONFIGURATIONS, RECORD_FIELD)
         if configured := {field: record[field] for field in fields if is_set(field, record.get(field))}:
             save_configuration(hidden, configured, restoration.key)

@@ -37,6 +37,7 @@ from pynori.runtime.files.folders import OneMemberWarning, sync_directory
 from pynori.runtime.files.replacement import finish_replacement, is_being_replaced
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
+from pynori.upgrade.documents import open_upgraded
 
 NODE_TAG = "A"  # The node tag in change vectors. A server that runs alone uses the same.
 MEMORY = "mem://"
@@ -93,7 +94,10 @@ def open_store(
         raise StorageFailed(f"the files in {location} were being replaced. Open it once without read_only.")
     try:
         if filesystem.exists(directory / "data.pynori"):
-            store = DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=read_only)
+            if read_only:
+                store = DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=True)
+            else:
+                store = open_upgraded(directory, NODE_TAG, key=key)
             with ExitStack() as opened:
                 opened.callback(store.close)
                 _keep_to_shard(store, location, allow_partial)

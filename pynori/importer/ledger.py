@@ -53,7 +53,7 @@ def fingerprint(row: Row) -> bytes:
 
 
 def _is_same_row(entry: bytes, mark: bytes) -> bool:
-    """Return whether a ledger entry matches a row's fingerprint. An entry of version 2 has only the key."""
+    """Return whether a ledger entry matches a row's fingerprint. One without hashes matches by its key."""
     key, text, values = _parts(entry)
     return mark.startswith(key) and (not text or text == mark[_TEXT] or values == mark[_VALUES])
 

@@ -16,11 +16,11 @@ import msgspec
 from pynori.importer.rows import UNDECODABLE, Row
 from pynori.importer.tables.layout import Layout, check_records
 from pynori.importer.tables.records import read_records
+from pynori.upgrade.importer import begins_with_unmarked_rejection
 
 SUFFIX = ".rejected.jsonl"
 _STRING = r'"(?:[^"\\]|\\.)*"'
 _ENTRY_START = re.compile(rf'\s*\{{\s*"@rejected":\s*(\[(?:\s*{_STRING},?)*\s*\]),\s*"line":')
-_UNMARKED_ENTRY_START = re.compile(rf'\s*\{{\s*"line":\s*\d+,\s*"reason":\s*{_STRING},\s*"row":\s*["{{]')
 
 
 class Rejection(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, kw_only=True):
@@ -47,14 +47,11 @@ def rejection(row: Row, reason: str, table: Layout | None, origins: tuple[str, .
 
 
 def origins_of(sample: str, file_name: str) -> tuple[str, ...]:
-    """Return the imports whose rejected rows a file holds, or nothing for any other file.
-
-    The files of release 0.4.0 lack the reserved key, and are recognized by their name.
-    """
+    """Return the imports whose rejected rows a file holds, or nothing for any other file."""
     if match := _ENTRY_START.match(sample):
         with suppress(msgspec.DecodeError):
             return msgspec.json.decode(match[1], type=tuple[str, ...])
-    if file_name.endswith(SUFFIX) and _UNMARKED_ENTRY_START.match(sample):
+    if file_name.endswith(SUFFIX) and begins_with_unmarked_rejection(sample):
         return (file_name.removesuffix(SUFFIX),)
     return ()
 

@@ -3,8 +3,6 @@
 The *ledger* (`ledger.py`) prevents duplicates, and the *receipts* (`receipts.py`) tell which rows are stored
 already. The *state* only saves work: it says how many rows need not be sent again. It is valid only while the file, the
 options and the database are the same. In any doubt, all rows are compared with the database.
-
-"Version 1" refers to state files of an earlier format, which had no ledger and can still be continued.
 """
 
 from __future__ import annotations
@@ -16,7 +14,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
-from itertools import islice
 from pathlib import Path
 from typing import IO
 
@@ -28,33 +25,12 @@ from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.receipts import Receipts
 from pynori.importer.rows import BrokenFile, readable
+from pynori.importer.state import STATE_VERSION, State
 from pynori.importer.target import DatabaseFacts, Target
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
-
-STATE_VERSION = 3
-
-
-class State(msgspec.Struct):
-    """The content of `FILE.import-state.json`: which import it is, and how far it has come."""
-
-    target: str
-    file_size_bytes: int
-    file_modified_ns: int
-    rows: int = 0  # rows that are confirmed, rejected or empty
-    stored: int = 0
-    rejected: int = 0
-    rejected_size_bytes: int = 0  # only in version 1
-    ranges: list[tuple[int, int, str]] = []  # from version 1: numbers and node tag of the ids of the next rows
-    version: int = 1
-    address: str = ""
-    database_id: str = ""
-    options: str = ""  # their digest
-    last_id: str = ""  # of the document that was confirmed last
-    refused: dict[int, str] = {}  # the server's reason, by the index of the row
-    rows_without_ledger: int = 0  # the first rows, which version 1 has stored
-    file_identity: str = ""  # from version 3 on
+from pynori.upgrade.importer import reserved_ids, upgrade_state
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +127,7 @@ class Resume:
             stack.callback(self.ledger.close)
             self.receipts = Receipts(stack.enter_context(open_private(self._receipts_path, "a+b")), place.cover)
             stack.callback(self.receipts.close)
-            self._adopt_earlier_state(target, facts)
+            self._continue_earlier_run(target, facts)
             self._open = stack.pop_all()
 
     def earlier_runs(self) -> EarlierRuns:
@@ -191,36 +167,33 @@ class Resume:
                 self._ledger_path.unlink(missing_ok=True)
 
     def reserved_ids(self, prefix: str, count: int) -> list[str]:
-        """The ids under which version 1 may have sent the first rows that it has not confirmed."""
-        ranges = self.state.ranges if self.ledger.is_empty else []
-        ids = (f"{prefix}{number}-{tag}" for first, last, tag in ranges for number in range(first, last + 1))
-        return list(islice(ids, count))
+        """Return the ids under which an earlier run may have sent rows, although the ledger has none."""
+        return reserved_ids(self.state, prefix, count) if self.ledger.is_empty else []
 
-    def _adopt_earlier_state(self, target: Target, facts: DatabaseFacts) -> None:
+    def _continue_earlier_run(self, target: Target, facts: DatabaseFacts) -> None:
+        """Take over the stored state if it is of the same import."""
+        fresh = self.state
         try:
-            found = msgspec.json.decode(self.cover.show(self._state_path.read_bytes()), type=State)
+            stored = msgspec.json.decode(self.cover.show(self._state_path.read_bytes()), type=State)
         except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
             return
-        fresh = self.state
-        is_same_input = fresh.file_size_bytes >= 0 and _agree(
-            found, fresh, "target", "file_size_bytes", "file_modified_ns"
-        )
-        if found.version == 1:  # it knows its database only by name
-            if is_same_input and facts.document_count >= max(found.stored, 1):
-                fresh.rows = fresh.rows_without_ledger = found.rows
-                fresh.ranges = found.ranges
-        elif found.database_id not in facts.ids:
+        found = upgrade_state(stored, fresh, facts.document_count)
+        if found is None:
+            return
+        if found.database_id not in facts.ids:
             self.note = (
                 "The interrupted import of this file went into another database; this one starts at the first row."
             )
             if _agree(found, fresh, "target", "address"):  # that database was deleted
                 for path in _record_paths(self._place, self._options, [found.database_id]):
                     path.unlink(missing_ok=True)
-        elif is_same_input and _agree(found, fresh, "database_id", "options"):
-            is_same_file = found.version == 2 or _agree(found, fresh, "version", "file_identity")
-            if is_same_file and (not found.last_id or target.stored([found.last_id]) != [None]):
-                self.state = found
-                found.version, found.file_identity = fresh.version, fresh.file_identity
+            return
+        is_same_import = _agree(found, fresh, "version", "target", "database_id", "options")
+        is_same_file = _agree(found, fresh, "file_size_bytes", "file_modified_ns", "file_identity")
+        if not is_same_import or not is_same_file or fresh.file_size_bytes < 0:
+            return
+        if not found.last_id or target.stored([found.last_id]) != [None]:
+            self.state = found
         if self.state.rows:
             self.note = f"Resuming after row {self.state.rows}"
 

@@ -87,7 +87,7 @@ class Indexer:
         self._restore_failure()
 
     def _restore_failure(self) -> None:
-        """Stop an index whose files have too many errors but no failure, as a crash or version 0.3.0 leaves them."""
+        """Stop an index whose files have too many errors but no failure, as a crash can leave them."""
         index = self._index
         progress = index.progress
         if index.is_auto:

@@ -45,7 +45,6 @@ from pynori.indexes.fields import choice
 from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
 from pynori.indexes.opening import Environment, IndexOpener, choose_environments
-from pynori.indexes.outdated import is_outdated, wrote_unflagged_output
 from pynori.indexes.output_rules import check_no_circle, check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
@@ -55,6 +54,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock, wire_time
+from pynori.upgrade.indexes import is_outdated, wrote_unflagged_output
 from pynori.vectors.embedder import NO_EMBEDDER
 
 if TYPE_CHECKING:
@@ -583,6 +583,8 @@ class Indexes:
         is_same = old.owner.definition == content_of(definition)
         old_index = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
         old_index.is_outdated = is_outdated(old.owner)
+        if old_index.is_outdated:
+            log.info("upgrade", f"index {definition.name} is being rebuilt in a new format", db=self._database.name)
         await old_index.output_permit.revoke()
         old_index.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
         fresh.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)

@@ -20,7 +20,6 @@ from pynori.errors import PynoriError, from_engine
 from pynori.indexes.feeders import content_of, has_output, make_feeder
 from pynori.indexes.folders import REFERENCES, IndexFolders, Owner, folder_name
 from pynori.indexes.index import Index
-from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexProgress
 from pynori.indexes.read_only import ReadOnlyFolders
@@ -31,6 +30,7 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import with_real_paths
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock, wire_time
+from pynori.upgrade.indexes import is_outdated
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexStore

@@ -23,10 +23,10 @@ from pynori.cluster.raft.types import Membership
 from pynori.errors import CannotStart
 from pynori.keyvalue.messages import Position
 from pynori.keyvalue.node import ENTRY, Node, log_key
+from pynori.upgrade.keyvalue import FORMAT, IDENTITY, SHARD_STEPS
+from pynori.upgrade.steps import run_steps
 
-FORMAT = 3  # Files of an earlier format are marked with this one when they are opened.
 NODE_STORE = 0
-_IDENTITY_KEY = b"identity"
 RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
 PROGRESS = struct.Struct("<5Q")
 
@@ -71,6 +71,7 @@ class Replicas:
         """Read the records of all replicas. Raise CannotStart for the files of another node or format."""
         self._node, self._engine, self._disk = node, node.engine, node.disk
         self._check_identity()
+        run_steps(SHARD_STEPS, self._disk, "the key-value files")
         with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
             self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
         self.unloaded: set[int] = set()  # open shards whose log and progress could not be read
@@ -78,19 +79,18 @@ class Replicas:
 
     def _check_identity(self) -> None:
         """Mark new files as this node's. Raise CannotStart for those of another node, format or shard count."""
-        stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
-        identity = self._identity(1) if stored is None else msgspec.msgpack.decode(stored)
-        if identity not in map(self._identity, range(1, FORMAT + 1)):
-            raise CannotStart(
-                f"the key-value files must have the format, node id and shard count {self._identity(FORMAT)}, got"
-                f" {identity}. They belong to another node or a newer version; move them away to start without them."
-            )
-        if identity != self._identity(FORMAT):
-            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(FORMAT)))
+        expected = [FORMAT, self._node.id, len(self._engine.groups)]
+        stored = self._disk.get(*IDENTITY)
+        if stored is None:
+            self._disk.batch.put(*IDENTITY, _encode(expected))
             self._disk.write()
-
-    def _identity(self, format: int) -> list[int]:
-        return [format, self._node.id, len(self._engine.groups)]
+            return
+        identity = msgspec.msgpack.decode(stored)
+        if identity[1:] != expected[1:] or identity[0] > FORMAT:
+            raise CannotStart(
+                f"the key-value files must have the format, node id and shard count {expected}, got {identity}. "
+                "They belong to another node or a newer version; move them away to start without them."
+            )
 
     def membership(self, shard: int) -> Membership:
         """Return the membership of a shard, whether its group is open or not."""

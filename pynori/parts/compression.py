@@ -47,7 +47,7 @@ def checked_compression(given: Mapping[str, Any]) -> dict[str, Any]:
 def encode_rule(configuration: Any) -> bytes:
     """Return the writer's rule for a configuration, which is empty if it selects no collection.
 
-    Raises InvalidArgument, since versions up to 0.3.0 stored this field of a record unchecked.
+    Raises InvalidArgument, since this field of a stored record may be malformed.
     """
     checked = checked_compression(typed({FIELD: configuration}, **{FIELD: OBJECT})[FIELD] or {})
     flags = _REVISIONS if checked["CompressRevisions"] else 0

@@ -53,7 +53,7 @@ def changed_schemas(current: Any, given: Mapping[str, Any]) -> dict[str, Any]:
         return new
     try:
         is_disabled, definitions = _read(current)
-    except InvalidArgument:  # an earlier version has stored it unchecked
+    except InvalidArgument:  # The stored one is malformed.
         is_disabled, definitions = False, {}
     merged = {name: definition for name, definition in definitions.items() if key_of(name) != key_of(only_collection)}
     merged |= {
@@ -66,7 +66,7 @@ def changed_schemas(current: Any, given: Mapping[str, Any]) -> dict[str, Any]:
 def enabled_schemas(stored: Any) -> tuple[dict[str, Schema], list[str]]:
     """Return the schemas that a stored configuration enforces, by collection, and why any others are not enforced.
 
-    Versions up to 0.2.0 stored this field of a record unchecked, so it may hold anything.
+    This field of a stored record may hold anything.
     """
     try:
         is_disabled, definitions = _read(stored)

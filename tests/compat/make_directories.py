@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pynori
-from pynori.server.process.data_directory import FORMAT
+from pynori.upgrade.server.directory_format import FORMAT
 from tests.backup.test_commands import run
 from tests.ports import free_port
 from tests.sharding.databases import running_cluster

@@ -17,8 +17,8 @@ from pynori_core.keyvalue import shard_of
 
 from pynori.keyvalue.commands import AcquireLock, Transaction, Write
 from pynori.keyvalue.parts import OF_NAMESPACES
-from pynori.keyvalue.replicas import FORMAT
 from pynori.keyvalue.types import ABSENT, HostOptions, Put
+from pynori.upgrade.keyvalue import FORMAT
 from tests.keyvalue.simulation import Simulation
 from tests.keyvalue.test_files import Alone, call
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori_core.documents import (
+    TABLES_FORMAT_LATEST,
     Batch,
     DocumentReader,
     DocumentSnapshot,
@@ -37,7 +38,6 @@ from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 from tests.robustness.damage.sample import read_files
 
 HERE = Path(__file__).resolve().parent / "tables"
-FORMAT = 7  # TABLES_FORMAT_COMPRESSED of the engine
 SIZE_BYTES_MAX = 100 * 1024
 GROUP = f"{'R' * 21}A"
 
@@ -186,7 +186,7 @@ def make(target: Path, fill: Callable[[Side, Side], None]) -> dict[str, Any]:
 
 
 def main() -> None:
-    target = HERE / str(FORMAT)
+    target = HERE / str(TABLES_FORMAT_LATEST)
     truth = make(target, fill)
     (target / "truth.json").write_text(json.dumps(truth, indent=0) + "\n")
     size = sum(path.stat().st_size for path in target.iterdir())

@@ -9,7 +9,8 @@ import pytest
 
 import pynori
 from pynori.cluster.model.keyvalue import SERVER_WIDE_STATUSES
-from pynori.server.process.data_directory import FORMAT, DataDirectory
+from pynori.server.process.data_directory import DataDirectory
+from pynori.upgrade.server.directory_format import FORMAT
 from tests.backup.test_commands import run
 from tests.compat.make_directories import HERE
 from tests.http.conftest import opened_api

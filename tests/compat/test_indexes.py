@@ -15,12 +15,12 @@ from click.testing import CliRunner
 
 from pynori.cli import check
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.indexes.folders import FORMAT, IndexFolders
 from tests.compat.make_indexes import HERE, QUESTIONS, STORED_FIELD_QUESTION, results, running, states
 
 VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
 MOVE_S = 30
-OUTDATED = ["1", "2", "3", "4"]  # the terms of some of their indexes were others
-UNCHANGED = ("Scripted", "Sales")  # since version 2
+OUTDATED = ["1", "2", "3", "4", "4.4"]  # their terms have an earlier format
 
 
 @pytest.fixture(params=VERSIONS)
@@ -57,7 +57,7 @@ def test_golden_indexes_answer_and_go_on(golden: tuple[Path, Any]) -> None:
     async def run() -> None:
         async with running(folder) as desk:
             assert is_outdated or await states(desk) == truth["indexes"]
-            questions = QUESTIONS if folder.name in [*OUTDATED, "4.4"] else [*QUESTIONS, STORED_FIELD_QUESTION]
+            questions = QUESTIONS if folder.name in OUTDATED else [*QUESTIONS, STORED_FIELD_QUESTION]
             assert folder.name == "1" or sorted(truth["answers"]) == sorted(questions)
             for question, expected in truth["answers"].items():
                 assert await results(desk, question) == expected, question
@@ -65,8 +65,6 @@ def test_golden_indexes_answer_and_go_on(golden: tuple[Path, Any]) -> None:
                 await asyncio.sleep(0.01)
             before = await states(desk)
             assert before.keys() == truth["indexes"].keys() and (is_outdated or before == truth["indexes"])
-            assert folder.name == "1" or all(before[name] == truth["indexes"][name] for name in UNCHANGED)
-            assert is_outdated == (before["Orders/ByLines"] != truth["indexes"]["Orders/ByLines"])
             for question, expected in truth["answers"].items():
                 assert await results(desk, question) == expected, question
             await desk.put("companies/2", "Companies", Name="Other 2", Founded=1992, About="theta")
@@ -83,6 +81,10 @@ def test_golden_indexes_answer_and_go_on(golden: tuple[Path, Any]) -> None:
 
     uvloop.run(asyncio.wait_for(run(), MOVE_S))
     check_clean(folder)
+    folders = IndexFolders(folder / "Indexes" / "db", "")
+    for store, owner in map(folders.open, folders.entries()):
+        store.close()
+        assert owner.format == FORMAT, owner.name
 
 
 def test_a_newer_format_is_refused_by_name(golden: tuple[Path, Any]) -> None:

@@ -1,6 +1,5 @@
 """The stored entries of unique rules are found again, which they are only while values are hashed alike."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -22,14 +21,3 @@ def test_the_golden_rules_are_enforced(tmp_path: Path, has_definitions: bool) ->
                 with pytest.raises(DuplicateValue):
                     db.put("rows/new", row)
         assert db.put("rows/new", {"plain": "äda"}).id in db
-
-
-def test_only_a_new_kind_of_rule_keeps_the_last_release_from_writing(tmp_path: Path) -> None:
-    def stored_format() -> int:
-        return json.loads((tmp_path / "indexes.json").read_bytes())["Format"]
-
-    with pynori.open(tmp_path) as db:
-        db.collection("Rows", unique=["plain", "box.code"])
-        assert stored_format() == 2
-        db.delete_index("Unique/Rows/box.code")
-        assert stored_format() == 1

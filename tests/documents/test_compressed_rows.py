@@ -76,10 +76,6 @@ def dictionary_keys(folder: Path) -> list[bytes]:
     return [key for key in entries(folder, b"database") if key.startswith(b"dictionary/")]
 
 
-def stored_format(folder: Path) -> int:
-    return entries(folder, b"database")[b"state"][0]
-
-
 def overwrite(folder: Path, tree: bytes, values: dict[Any, bytes]) -> None:
     """Store values in pages with valid checksums, so that only the readers of those values can notice damage."""
     with Env.open(folder) as env, env.write() as txn:
@@ -113,7 +109,6 @@ def test_a_dictionary_makes_later_rows_smaller(folder: Path) -> None:
     rows = entries(folder, b"items")
     assert len(rows[COUNT]) < len(rows[50]) * 0.7
     assert codings(folder) == [1] * COUNT
-    assert stored_format(folder) == 7
     assert_intact(folder)
 
 
@@ -123,7 +118,6 @@ def test_the_default_setting_leaves_no_trace(tmp_path: Path) -> None:
         writer.execute(orders(range(COUNT)))
     assert codings(folder) == [0] * COUNT
     assert list(entries(folder, b"database")) == [b"state"]
-    assert stored_format(folder) == 4
 
 
 @pytest.mark.parametrize("has_revisions", [False, True])
@@ -201,7 +195,6 @@ def test_rows_leave_the_files_as_if_they_were_plain(folder: Path) -> None:
     compact_closed(folder)
     assert set(codings(folder)) == {0}
     assert dictionary_keys(folder) == []
-    assert stored_format(folder) == 6
     assert exported() == compressed
     assert_intact(folder)
 
@@ -235,7 +228,6 @@ def test_switching_off_during_a_compaction_reaches_the_new_files(folder: Path, t
     with opened(target) as (_, writer):
         writer.execute(orders(range(1)))
     assert codings(target)[-1] == 0
-    assert stored_format(target) == 7
     assert_intact(target)
 
 

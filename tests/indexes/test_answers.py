@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
 
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
-from pynori.indexes.definition import IndexDefinition
-from pynori.indexes.feeders import content_of
-from pynori.indexes.folders import Owner
-from pynori.indexes.outdated import is_outdated
 from pynori.server.parts.changes.indexes import IndexChanges
 from tests.indexes.shop import Shop
 from tests.queries.conftest import Desk, desk  # noqa: F401  (a fixture)
@@ -62,22 +57,6 @@ def test_a_load_from_all_documents_is_followed(desk) -> None:  # noqa: F811
             assert await desk.ids(f"from index I where m = '{name}'", **NOW) == []
 
     desk(test)
-
-
-@pytest.mark.parametrize(
-    ("given", "rebuilt"),
-    [
-        *(({"Maps": [each]}, True) for each in LOADS.values()),
-        ({"Maps": ['from p in docs.Ps where string.Compare(p.n, "M") < 0 select new { p.n }']}, True),
-        ({"Maps": [COUNTED], "Reduce": SUMMED.format("G").replace("g.Key", "new[] { g.Key }")}, True),
-        ({"Maps": [COUNTED], "Reduce": SUMMED.format("G")}, False),
-        ({"Maps": ["map('Owners', o => ({ n: load(o.p).n }))"]}, False),
-    ],
-)
-def test_stored_indexes_are_rebuilt_where_they_may_be_wrong(given: dict[str, Any], rebuilt: bool) -> None:
-    """And never when they were built with the present format."""
-    content = content_of(IndexDefinition.from_json(given, "I"))
-    assert [is_outdated(Owner("", "I", content, "", format)) for format in (2, 3, 4)] == [True, rebuilt, False]
 
 
 def test_strings_compare_as_in_ravendb(desk) -> None:  # noqa: F811

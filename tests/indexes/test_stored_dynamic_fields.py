@@ -6,12 +6,8 @@ from typing import Any
 
 import pytest
 
-from pynori.indexes.auto import AutoField, AutoGroup, AutoIndexDefinition
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import STORED_PREFIX
-from pynori.indexes.feeders import content_of
-from pynori.indexes.folders import FORMAT, Owner
-from pynori.indexes.outdated import is_outdated
 from tests.queries.conftest import Desk
 from tests.queries.conftest import desk as desk
 from tests.queries.helpers import Run, repeated
@@ -55,20 +51,3 @@ def test_a_stored_dynamic_field_of_a_reduce_is_projected(desk: Run, name: str) -
 
 def static(**given: Any) -> IndexDefinition:
     return IndexDefinition.from_json(given, "I")
-
-
-@pytest.mark.parametrize(
-    ("definition", "is_rebuilt"),
-    [
-        *((static(**given), True) for given in DEFINITIONS.values()),
-        (static(Maps=["from d in docs.D select new { _ = CreateField(d.L, 1, true, false) }"]), False),
-        (static(Maps=["from d in docs.D select new { A = d.A.OrderBy(x => Tuple.Create(x, 1)).First() }"]), True),
-        (static(Maps=["from d in docs.D select new { A = d.A.Max(x => new { x.Item1, x.Item2 }) }"]), True),
-        (AutoIndexDefinition.of("D", [AutoField("Items[].k")]), True),
-        (AutoIndexDefinition.of("D", [], [AutoGroup("Items[].k")]), True),
-        (AutoIndexDefinition.of("D", [AutoField("Items.k"), AutoField("Tags[]")]), False),
-    ],
-)
-def test_an_index_of_format_4_is_rebuilt_only_if_its_entries_may_differ(definition: Any, is_rebuilt: bool) -> None:
-    assert is_outdated(Owner("", "I", content_of(definition), "", 4)) == is_rebuilt
-    assert not is_outdated(Owner("", "I", content_of(definition), "", FORMAT))

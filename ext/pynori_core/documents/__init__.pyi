@@ -114,6 +114,8 @@ class Applied:
 
 # ---- items
 
+TABLES_FORMAT_LATEST: int
+
 @final
 class DocumentStore:
     def hold_only(self, buckets: bytes) -> None: ...
@@ -125,8 +127,11 @@ class DocumentStore:
     @staticmethod
     def open(
         directory: str | DiskHandle, tag: str, *, allow_unsafe_filesystem: str | None = None, read_only: bool = False,
-        key: _Key | None = None,
+        key: _Key | None = None, upgrade: bool = True,
     ) -> DocumentStore: ...  # fmt: skip
+    @property
+    def format(self) -> int: ...
+    def upgrade(self) -> None: ...
     def close(self) -> None: ...
     def checkpoint(self) -> None: ...
     @property

@@ -10,7 +10,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 cdef struct Compression:
     DocumentTables* source             # has the rule, the names of the collections, and the rows to learn from
     DocumentTables* target             # gets the rows and the dictionaries
-    bint is_on                         # There is a rule, so the target needs TABLES_FORMAT_COMPRESSED.
+    bint is_on                         # There is a rule.
     uint8_t flags                      # of the rule
     uint32_t last_collection           # the last one that was looked up in the rule, or 0
     bint is_last_selected

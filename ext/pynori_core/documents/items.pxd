@@ -54,7 +54,7 @@ cdef class DocumentStore:
 # Creates an environment with its tables. A crash leaves both or nothing. The caller closes `env` unless it is NULL.
 cdef int store_create(const char* directory, EnvOptions options, const uint8_t* database_id, uint32_t tag, Env** env,
                       DocumentTables* tables, ErrorDetail* error) noexcept nogil
-# The tables of an opened environment, for who holds one without a DocumentStore.
+# Open and upgrade the tables of an environment, for who holds one without a DocumentStore.
 cdef int store_read_tables(Env* env, uint32_t tag, DocumentTables* tables, ErrorDetail* error) noexcept nogil
 
 cdef bint store_enter(DocumentStore store) noexcept      # False: closed or closing

@@ -9,7 +9,9 @@ users, and raises Busy while any remain. Short reads keep the GIL, because getti
 more time than the read itself.
 """
 
-from pynori_core.base import ForeignId
+from contextlib import suppress
+
+from pynori_core.base import EngineError, ForeignId
 from pynori_core.storage import check_if_overwritten
 
 cimport cython
@@ -40,6 +42,9 @@ cdef enum:
 
 
 # ---- the environment
+
+TABLES_FORMAT_LATEST = <int>TABLES_FORMAT
+
 
 @cython.final
 @cython.no_gc_clear
@@ -73,9 +78,39 @@ cdef class DocumentStore:
         return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem, False, key)
 
     @staticmethod
-    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False, key=None):
-        """Open the database in a directory or on a DiskHandle, recovering it first; read_only: in memory alone."""
-        return store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only, key)
+    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False, key=None,
+             bint upgrade=True):
+        """Open the database in a directory or on a DiskHandle, recovering it first; read_only: in memory alone.
+
+        Without `upgrade`, the caller calls the method of that name before it reads documents or writes.
+        """
+        cdef DocumentStore store = store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only, key)
+        if upgrade:
+            try:
+                store.upgrade()
+            except BaseException:
+                with suppress(EngineError):  # The first failure is the one to report.
+                    store.close()
+                raise
+        return store
+
+    @property
+    def format(self):
+        """The format of the tables, which is TABLES_FORMAT_LATEST once they are upgraded."""
+        return self.tables.format
+
+    def upgrade(self):
+        """Give the tables the present format. In a read-only store, only check that they can be read as they are."""
+        cdef ErrorDetail error
+        cdef int code
+        error_clear(&error)
+        store_enter_or_raise(self)
+        with nogil:
+            code = upgrade_tables(self.env, &self.tables, &error)
+        store_leave(self)
+        if code != OK:
+            error_set(&error, code, b"cannot upgrade the tables")
+            raise_error(&error)
 
     def hold_only(self, bytes buckets not None):
         """Make this the store of a shard: an id of any other bucket is an error. Call it once, before any other use."""
@@ -262,7 +297,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
         else:
             code = env_open(path_text, &options, &store.env, &error)
             if code == OK:
-                code = store_read_tables(store.env, tag_number, &store.tables, &error)
+                code = store_find_tables(store.env, tag_number, &store.tables, &error)
     if code != OK:
         error_set(&error, code, b"cannot open the environment")
         raise_error(&error)
@@ -294,38 +329,19 @@ cdef int store_make_tables(Env* env, const uint8_t* database_id, uint32_t tag, D
     return code
 
 
-# Open the tables of an existing database, and migrate keys of an older format if it has any (old_keys.pyx).
 cdef int store_read_tables(Env* env, uint32_t tag, DocumentTables* tables, ErrorDetail* error) noexcept nogil:
+    cdef int code = store_find_tables(env, tag, tables, error)
+    return upgrade_tables(env, tables, error) if code == OK else code
+
+
+cdef int store_find_tables(Env* env, uint32_t tag, DocumentTables* tables, ErrorDetail* error) noexcept nogil:
+    """Open the tables of an existing database, in whichever format they are."""
     cdef Txn txn
-    cdef Output old_keys
-    cdef bint moves = False
     cdef int code = env_begin_read(env, &txn)
-    output_init(&old_keys, 0)
     if code == OK:
         code = tables_open(&txn, tag, tables)
-        if code == OK and tables.format < TABLES_FORMAT_DOTTED:
-            code = old_keys_find(tables, &old_keys)
-            moves = code == OK and (old_keys.size != 0 or has_dotted_names(tables))
         error[0] = txn.error
         env_end_read(&txn)
-    if moves:
-        code = store_move_keys(env, tables, &old_keys, error)
-    output_release(&old_keys)
-    return code
-
-
-cdef int store_move_keys(Env* env, const DocumentTables* known, const Output* old_keys,
-                         ErrorDetail* error) noexcept nogil:
-    cdef DocumentTables tables
-    cdef Txn txn
-    cdef int code = env_begin_write(env, &txn)
-    if code == OK:
-        tables_bind(known, &txn, &tables)
-        code = old_keys_move(&tables, old_keys)
-        if code == OK:
-            return env_commit(&txn, error)
-        error[0] = txn.error
-        env_abort(&txn)
     return code
 
 

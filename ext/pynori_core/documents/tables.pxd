@@ -19,13 +19,7 @@ from pynori_core.storage cimport Txn
 from pynori_core.trees cimport IndexEntry, Table, Tree, Value
 
 cdef enum:
-    # Format 3: bits of dead rows stay in the sets of their collections until the rows are cleaned. Format 4: see
-    # old_keys.pxd. Older databases get it with the first transaction.
-    TABLES_FORMAT = 4
-    TABLES_FORMAT_EXTENDED = 5         # from the first use of an extension on
-    TABLES_FORMAT_CONTENT = 6          # from the first row with a content version on
-    TABLES_FORMAT_COMPRESSED = 7       # from the first rule of compression on; the latest format
-    TABLES_FORMAT_ALONE = 1            # nothing ever came from another instance: the state ends before `conflicts`
+    TABLES_FORMAT = 8                  # upgrade.pxd brings earlier ones to it
     INDEX_ID = 0                       # the unique index by key
     COLLECTION_NAME_SIZE_MAX = 512     # bytes
     COMPRESSED_BODY_BYTES_MAX = 1048576  # A larger body is stored as it is. This bounds the buffers of readers.
@@ -125,22 +119,23 @@ cdef packed struct CollectionRecord:   # tree "collections", key "i" + number (u
     uint64_t last_etag                 # of the last item written to it, or departure from it
 
 cdef packed struct DatabaseState:      # tree "database", key "state"
-    uint32_t format                    # TABLES_FORMAT; before the first write also an older one
+    uint32_t format                    # TABLES_FORMAT, unless the tables have not been upgraded
     uint32_t collections               # numbers given so far; the next one is one higher
     uint8_t database_id[16]
     uint64_t last_etag
     uint64_t documents
     uint64_t tombstones
-    uint64_t conflicts                 # ids in conflict; from here on not in format 1
+    uint64_t conflicts                 # ids in conflict
     uint64_t versions                  # of them: rows of ITEM_CONFLICT
     uint64_t purged_etag               # of the last tombstone that was dropped
-    uint64_t extension_rows[7]         # by kind, with deletions; from here on not before format 5
+    uint64_t extension_rows[7]         # by kind, with deletions
     uint64_t extension_deletions[7]
     uint64_t extension_etags[7]        # of the last row that was written
+    # 1 once there may be extensions, rules of revisions, content versions, or flags from ITEM_HAS_REVISIONS on.
+    uint64_t is_extended
 
 cdef enum:
-    STATE_SIZE_ALONE = 48              # bytes of DatabaseState before `conflicts`
-    STATE_SIZE_PLAIN = 72              # ... before `extension_rows`
+    STATE_SIZE_MIN = 48                # bytes that DatabaseState has in every format
 
 # Live rows of a kind, as a CollectionRecord or a DatabaseState counts them; `place` is the kind's collection_count or
 # state_count.
@@ -166,7 +161,7 @@ cdef struct DocumentTables:            # bound to one transaction
     Tree database
     uint8_t database_id[16]
     uint32_t tag                       # of this node, for what is written now
-    uint32_t format                    # of the tables when they were opened
+    uint32_t format                    # as DatabaseState has it
     const uint8_t* buckets             # of a shard, see buckets.pxd; NULL: the database holds all ids
 
 cdef struct Item:                      # a row taken apart; pointers live as long as the row

@@ -75,7 +75,7 @@ cdef int tables_create(Txn* txn, const uint8_t* database_id, uint32_t tag, Docum
     memcpy(tables.database_id, database_id, DATABASE_ID_SIZE)
     tables.format = TABLES_FORMAT
     tables.tag = tag
-    return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, &state, STATE_SIZE_PLAIN, PUT_INSERT)
+    return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, &state, sizeof(DatabaseState), PUT_INSERT)
 
 
 cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept nogil:
@@ -96,9 +96,9 @@ cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept no
         return E_CORRUPT
     if code != OK:
         return code
-    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_COMPRESSED:
+    if not 1 <= state.format <= TABLES_FORMAT:
         error_set(&txn.error, E_VERSION, b"the database's tables have format %u; this build supports 1 to %d",
-                  state.format, <int>TABLES_FORMAT_COMPRESSED)
+                  state.format, <int>TABLES_FORMAT)
         return E_VERSION
     memcpy(tables.database_id, state.database_id, DATABASE_ID_SIZE)
     tables.format = state.format
@@ -283,20 +283,13 @@ cdef int collection_write(DocumentTables* tables, uint32_t number, const Collect
 
 # ---- the state of the database
 
-cdef inline uint64_t state_size(uint32_t format) noexcept nogil:
-    if format >= TABLES_FORMAT_EXTENDED:
-        return sizeof(DatabaseState)
-    return STATE_SIZE_ALONE if format == TABLES_FORMAT_ALONE else STATE_SIZE_PLAIN
-
-
 cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil:
     cdef Value value
     cdef int code = tree_get(&tables.database, STATE_KEY, STATE_KEY_SIZE, &value)
     if code != OK:
         return code
-    # A later format's state may be longer; its number is what matters then.
-    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_COMPRESSED
-                                         and value.size != state_size(load32(value.data))):
+    # In another format the state may have another size. The fields that it lacks are 0.
+    if value.size < STATE_SIZE_MIN or (load32(value.data) == TABLES_FORMAT and value.size != sizeof(DatabaseState)):
         error_set(&tables.database.txn.error, E_CORRUPT, b"the state of the database has a wrong size")
         return E_CORRUPT
     memset(state, 0, sizeof(DatabaseState))
@@ -306,14 +299,13 @@ cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil
 
 cdef int state_write(DocumentTables* tables, const DatabaseState* state) noexcept nogil:
     cdef uint64_t size
-    cdef uint64_t wanted = state_size(state.format)
     cdef uint8_t* target = tree_update(&tables.database, STATE_KEY, STATE_KEY_SIZE, &size)
     if unlikely(target == NULL):
         error_set(&tables.database.txn.error, E_CORRUPT, b"tree 'database' has lost its state")
         return E_CORRUPT
-    if unlikely(size != wanted):
-        return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, state, wanted, PUT_UPSERT)
-    memcpy(target, state, wanted)
+    if unlikely(size != sizeof(DatabaseState)):
+        return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, state, sizeof(DatabaseState), PUT_UPSERT)
+    memcpy(target, state, sizeof(DatabaseState))
     return OK
 
 

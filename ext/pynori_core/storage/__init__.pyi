@@ -16,6 +16,9 @@ class DiskHandle:
     def add_file(self, name: str, pieces: Iterable[bytes]) -> None: ...
     def names(self) -> list[str]: ...
 
+class UnlockedHandle(DiskHandle):
+    def __init__(self, directory: str | os.PathLike[str]) -> None: ...
+
 OVERWRITTEN_MARKER: str
 
 def is_vacant(directory: str) -> bool:

@@ -1,5 +1,7 @@
 """Wraps a `Disk` (`disk.pxd`) for Python, which can list and read its files or open an environment on it."""
 
+from libc.errno cimport EROFS
+
 from pynori_core.base cimport error_clear, raise_error
 
 
@@ -78,6 +80,26 @@ cdef class DiskHandle:
         if result != 0:
             raise OSError(result, os.strerror(result))
         return sorted(found)
+
+
+cdef class UnlockedHandle(DiskHandle):
+    """A directory whose files can only be read, and whose lock is ignored, so that another process may have it open.
+
+    That process may change the files meanwhile. The caller must find that out, and then discard what it has read.
+    """
+
+    def __init__(self, directory not None):
+        DiskHandle.__init__(self, directory)
+        self.disk.open = open_for_reading
+        self.disk.lock = skip_lock
+
+
+cdef int open_for_reading(Disk* disk, const char* name, int flags, DiskFile** file) noexcept nogil:
+    return real_open(disk, name, flags, file) if flags & DISK_READ_ONLY else EROFS
+
+
+cdef int skip_lock(Disk* disk, const char* name, char* holder, size_t holder_size) noexcept nogil:
+    return 0
 
 
 cdef void list_name(void* context, const char* name) noexcept nogil:

@@ -17,10 +17,10 @@ from libc.string cimport memcpy, memset
 from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_TOO_LARGE, E_VERSION, OK, error_set, max64, raise_error
 from pynori_core.documents cimport (
     CODING_PLAIN, COVER_DELETION, COVER_SPELLING, DATABASE_ID_SIZE, ITEM_KEY_SIZE_MAX, TABLES_FORMAT,
-    TABLES_FORMAT_COMPRESSED, TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState,
-    DocumentSnapshot, Item, ItemHeader, Snapshot, StoredBody, VectorEntry, compression_begin, compression_train,
-    cover_flags, identifier_spelling, is_dictionary_key, item_body_valid, item_vector, known_write, rows_counted_all,
-    snapshot_exception, snapshot_view, state_write, tables_vector, vector_format, vector_parse,
+    VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState, DocumentSnapshot, Item, ItemHeader, Snapshot, StoredBody,
+    VectorEntry, compression_begin, compression_train, cover_flags, identifier_spelling, is_dictionary_key,
+    item_body_valid, item_vector, known_write, rows_counted_all, snapshot_exception, snapshot_view, state_write,
+    tables_vector, upgrade_state, vector_format, vector_parse,
 )
 from pynori_core.storage cimport env_flush, env_seal
 from pynori_core.trees cimport cursor_seek
@@ -131,13 +131,6 @@ def backup_bitmap(DocumentSnapshot snapshot not None, uint64_t number):
     return (number, (<char*>words)[:BLOCK_SIZE]) if code == OK else None
 
 
-cdef tuple plain_record(bytes key, bytes value):
-    """Return a record as a database without compressed rows would have it, so that earlier versions can restore it."""
-    if key == b"state" and value[0] == TABLES_FORMAT_COMPRESSED:
-        return key, bytes([TABLES_FORMAT_CONTENT]) + value[1:]
-    return key, value
-
-
 def backup_records(DocumentSnapshot snapshot not None, bint of_collections, bytes start not None, Py_ssize_t count):
     """Up to `count` keys and values of the tree `collections` or `database`, from a key on."""
     cdef list found = []
@@ -152,7 +145,7 @@ def backup_records(DocumentSnapshot snapshot not None, bint of_collections, byte
             if not is_dictionary_key(cursor.key, cursor.key_size):
                 code = cursor_value(&cursor, &value)
                 if code == OK:
-                    found.append(plain_record(cursor.key[:cursor.key_size], value.data[:value.size]))
+                    found.append((cursor.key[:cursor.key_size], value.data[:value.size]))
             code = code or cursor_next(&cursor)
     finally:
         view_leave(snapshot, &view, code)
@@ -305,7 +298,7 @@ def restore_state(DocumentStore store not None, bytes change_vector not None, ui
     cdef int count = vector_parse(change_vector, <size_t>len(change_vector), vector, VECTOR_ENTRIES_MAX - 1)
     restore_begin(store, &copier)
     cdef int code = state_read(&copier.tables, &state) if count >= 0 else E_TOO_LARGE
-    if code == OK and state.format > TABLES_FORMAT_CONTENT:
+    if code == OK and state.format > TABLES_FORMAT:
         code = E_VERSION
         error_set(&copier.txn.error, code, b"the tables have format %u, which this build does not know", state.format)
     elif code == OK and rows_counted_all(&state) != rows:
@@ -313,7 +306,7 @@ def restore_state(DocumentStore store not None, bytes change_vector not None, ui
         error_set(&copier.txn.error, code, b"the chain has %llu of %llu rows", <unsigned long long>rows,
                   <unsigned long long>rows_counted_all(&state))
     if code == OK:
-        state.format = target_format(&copier, max64(state.format, TABLES_FORMAT))
+        upgrade_state(&state)
         memcpy(state.database_id, store.tables.database_id, DATABASE_ID_SIZE)
         code = state_write(&copier.tables, &state)
     if code == OK and count:

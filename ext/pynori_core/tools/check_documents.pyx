@@ -13,13 +13,12 @@ from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_exception, err
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_DELETION, COVER_LISTS, COVER_REVISED, COVER_SIMPLE_VECTOR, COVER_SPELLING,
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, ITEM_KINDS, ITEM_REVISION, KEY_OF_VECTOR,
-    KINDS, REVISION_NAME_SIZE, SET_DELETIONS, TABLES_FORMAT_ALONE, TABLES_FORMAT_COMPRESSED, VECTOR_CONFLICT,
-    VECTOR_ENTRIES_MAX, VECTOR_KEY_SIZE, CollectionRecord, Cover, DatabaseState, Departure, DocumentTables, Item,
-    VectorEntry, collection_read, conflict_read, conflict_seek, conflict_step, cover_flags, departure_find,
-    departure_next, dictionary_read, extensions_alive, identifier_key, identifier_spelling, item_body_valid,
-    item_decode, item_decode_head, item_dictionary, item_key, item_vector, kind_extends, kind_traits, known_read,
-    old_keys_equal, revision_name, revision_vector_key, rows_counted, state_read, tables_home, tables_key, tables_open,
-    tables_set, vector_compare,
+    KINDS, REVISION_NAME_SIZE, SET_DELETIONS, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_KEY_SIZE, CollectionRecord,
+    Cover, DatabaseState, Departure, DocumentTables, Item, VectorEntry, collection_read, conflict_read, conflict_seek,
+    conflict_step, cover_flags, departure_find, departure_next, dictionary_read, extensions_alive, identifier_key,
+    identifier_spelling, item_body_valid, item_decode, item_decode_head, item_dictionary, item_key, item_vector,
+    kind_extends, kind_traits, known_read, old_keys_equal, revision_name, revision_vector_key, rows_counted, state_read,
+    tables_home, tables_key, tables_open, tables_set, upgrade_state, vector_compare,
 )
 from pynori_core.storage cimport Transaction, Txn
 from pynori_core.trees cimport (
@@ -114,8 +113,6 @@ cdef class DocumentChecker:
         if id in self.dictionary_ids:
             return 0
         self.dictionary_ids.add(id)
-        if self.state.format < TABLES_FORMAT_COMPRESSED:
-            self.finding(f"D13: etag {item.etag}: the row is compressed, and the format says that none is")
         for tree in ("database", "collections"):
             if id and not dictionary_read(self.txn, tree == "collections", id, &dictionary):
                 self.finding(f"D13: the copy of dictionary {id} in tree '{tree}' is missing or damaged")
@@ -269,8 +266,6 @@ cdef class DocumentChecker:
         count = known_read(&self.tables, known)
         if count < 0:
             self.finding("D8: the vector of other instances is invalid")
-        if self.state.format == TABLES_FORMAT_ALONE and (count > 0 or lists or members):
-            self.finding("D8: there is something of other instances, and the format says that there is not")
         return 0
 
     cdef int order(self) except -1:
@@ -336,10 +331,14 @@ cdef str name_of(uint8_t kind):
     return kind_traits(kind).name.decode()
 
 
-def tables_format(Transaction owner not None):
-    """The format of the database in the transaction's environment; 0 when it holds none."""
+def is_extended_database(Transaction owner not None):
+    """Whether the transaction's environment holds a database whose documents may have extensions."""
     cdef DocumentTables tables
-    return tables.format if tables_open(owner.txn, 0, &tables) == OK else 0
+    cdef DatabaseState state
+    if tables_open(owner.txn, 0, &tables) != OK or state_read(&tables, &state) != OK:
+        return False
+    upgrade_state(&state)
+    return state.is_extended != 0
 
 
 def check_documents(Transaction owner not None):

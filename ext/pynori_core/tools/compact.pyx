@@ -23,12 +23,11 @@ from pynori_core.base cimport (
     load64_be, min64, raise_error, store64_be,
 )
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, TABLES_FORMAT_COMPRESSED,
-    TABLES_FORMAT_CONTENT, Compression, Cover, DatabaseState, Item, ItemHeader, Snapshot, StoredBody, body_compress,
-    compression_begin, compression_rule_write, compression_train, conflict_delete, conflict_read, cover_set_offset,
-    departures_purge, extension_link, extension_retire, extension_unlink, is_dictionary_key, item_decode, item_key,
-    kind_extends, snapshot_begin, snapshot_end, state_read, state_write, store_enter_or_raise, store_leave, tables_bind,
-    tables_create, tables_home, tables_listed, tables_set, tag_parse,
+    CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, Compression, Cover, DatabaseState,
+    Item, ItemHeader, Snapshot, StoredBody, body_compress, compression_begin, compression_rule_write, compression_train,
+    conflict_delete, conflict_read, cover_set_offset, departures_purge, extension_link, extension_retire,
+    extension_unlink, is_dictionary_key, item_decode, item_key, kind_extends, snapshot_begin, snapshot_end, state_read,
+    store_enter_or_raise, store_leave, tables_bind, tables_create, tables_home, tables_listed, tables_set, tag_parse,
 )
 from pynori_core.storage cimport (
     EnvOptions, Txn, env_abort, env_begin_write, env_close, env_commit, env_confirm, env_create, env_key, env_user_txn,
@@ -125,12 +124,6 @@ cdef void cover_set_size(Cover* cover, uint64_t row_size) noexcept nogil:
     cover.flags &= ~COVER_LARGE
     if row_size + 8 > INLINE_SIZE_MAX:
         cover.flags |= COVER_LARGE
-
-
-cdef uint32_t target_format(const Copier* copier, uint32_t source_format) noexcept nogil:
-    if copier.compression.is_on:
-        return TABLES_FORMAT_COMPRESSED
-    return min(source_format, <uint32_t>TABLES_FORMAT_CONTENT)
 
 
 # ---- the copy of one snapshot
@@ -431,9 +424,6 @@ cdef int copier_run(Copier* copier, bint first, uint64_t* last_etag) noexcept no
     code = code or compression_begin(&copier.compression, &copier.source.tables, &copier.tables)
     if code == OK:
         code = copy_all(copier) if first else follow(copier, last_etag[0])
-    if code == OK and (first or copier.compression.is_on):  # A later pass must allow for the rows of an earlier one.
-        state.format = target_format(copier, state.format)
-        code = state_write(&copier.tables, &state)
     if code == OK:
         code = env_commit(&copier.txn, &copier.error)
     if code != OK:

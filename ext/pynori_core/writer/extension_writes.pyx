@@ -20,15 +20,15 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     COVER_DELETION, EXTENSION_NAME_SIZE_MAX, ID_SIZE_MAX, ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, KINDS,
-    REFUSAL_NO_DOCUMENT, SET_DELETIONS, TABLES_FORMAT_EXTENDED, TRAVELS_NEVER, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX,
-    VECTOR_EQUAL, VECTOR_NEWER, VECTOR_OLDER, CommandFailure, Cover, ExtensionWalk, Item, PurgeOrder, VectorEntry,
-    VectorOrder, extension_find, extension_key, extension_link, extension_retire, extension_unlink, extension_walk,
-    identifier_key, item_vector, key_order, vector_compare, vector_merge,
+    REFUSAL_NO_DOCUMENT, SET_DELETIONS, TRAVELS_NEVER, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER,
+    VECTOR_OLDER, CommandFailure, Cover, ExtensionWalk, Item, PurgeOrder, VectorEntry, VectorOrder, extension_find,
+    extension_key, extension_link, extension_retire, extension_unlink, extension_walk, identifier_key, item_vector,
+    key_order, vector_compare, vector_merge,
 )
 from pynori_core.encoding cimport BlittableValue, Builder
 from pynori_core.trees cimport IndexEntry, set_next
 
-cdef enum:                             # flags of the deletions that expiration makes; both pass through release 0.1.0
+cdef enum:                             # flags of the deletions that expiration makes
     DOCUMENT_EXPIRED = 128             # ITEM_ARCHIVED, which no other deletion has
     EXTENSION_EXPIRED = 1              # ITEM_FROM_CLUSTER, which no other extension has
 
@@ -165,7 +165,7 @@ cdef int extension_append(Writer* writer, Owner* owner, uint8_t kind, Subject* s
     if code == OK:
         code = extension_link(&writer.tables, subject.key, subject.key_size, &entry)
         extension_counted(writer, &subject.fresh, 1)
-    format_require(writer, TABLES_FORMAT_EXTENDED)
+    writer.state.is_extended = True
     writer.state.extension_etags[kind - ITEM_REVISION] = subject.etag
     writer.vector_count = vector_in_full(writer, subject.etag, vector_count)
     return extension_sound(writer, code)

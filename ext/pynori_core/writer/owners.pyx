@@ -23,12 +23,11 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LISTS, COVER_REVISED, COVER_SPELLING, ITEM_ARCHIVED, ITEM_ATTACHMENT, ITEM_CONFLICTED,
-    ITEM_COUNTER, ITEM_CREATION, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD,
-    ITEM_HAS_ATTACHMENTS, ITEM_HAS_REVISIONS, ITEM_INTERIM, ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES,
-    KINDS, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command, CommandFailure, ExtensionOrder, ExtensionWalk, Item,
-    ResultHeader, VectorEntry, VersionOrder, builder_borrow, builder_return, conflict_read, document_relist,
-    extension_find, extension_next, extension_resume, extensions_alive, item_decode, item_vector, key_order, sole_kind,
-    vector_etag,
+    ITEM_COUNTER, ITEM_CREATION, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS,
+    ITEM_HAS_REVISIONS, ITEM_INTERIM, ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, KINDS, VECTOR_ENTRIES_MAX,
+    Command, CommandFailure, ExtensionOrder, ExtensionWalk, Item, ResultHeader, VectorEntry, VersionOrder,
+    builder_borrow, builder_return, conflict_read, document_relist, extension_find, extension_next, extension_resume,
+    extensions_alive, item_decode, item_vector, key_order, sole_kind, vector_etag,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_count, blittable_property, blittable_root, builder_array_begin,
@@ -52,7 +51,7 @@ cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collec
         code = unique_follow(writer, subject, collection, origin == MADE_HERE and not subject.flags & ITEM_FROM_INDEX)
         if code != OK:
             return code
-    if likely(writer.state.format < TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
+    if likely(not writer.state.is_extended and not subject.conflicted and writer.former.size == 0
               and subject.flags < ITEM_HAS_REVISIONS):
         return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
     return document_write_extended(writer, subject, collection, vector_count, origin)
@@ -79,7 +78,7 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
     if code == OK:
         code = document_plan(writer, &owner, subject, &rule, origin, &revises)
     if subject.flags >= ITEM_HAS_REVISIONS:
-        format_require(writer, TABLES_FORMAT_EXTENDED)
+        writer.state.is_extended = True
     if code == OK:
         code = row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
     if writer.is_following:  # The commit has all rows that follow from this one.

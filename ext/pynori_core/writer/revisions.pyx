@@ -22,10 +22,10 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
     ITEM_FLAGS_LISTS, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES,
-    ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE,
-    TABLES_FORMAT_EXTENDED, TICKS_MAX, VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry,
-    builder_borrow, builder_return, collection_read, document_relist, extension_find, extension_next, extension_resume,
-    extension_seek, extensions_alive, identifier_key, item_vector, key_order, metadata_get, revision_name,
+    ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE, TICKS_MAX,
+    VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry, builder_borrow, builder_return,
+    collection_read, document_relist, extension_find, extension_next, extension_resume, extension_seek,
+    extensions_alive, identifier_key, item_vector, key_order, metadata_get, revision_name,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_root, builder_begin, builder_copy, builder_finish, builder_name,
@@ -122,7 +122,7 @@ cdef int rules_write(Writer* writer, const uint8_t* rules, size_t size) noexcept
     cdef int index
     for index in range(WRITER_COLLECTIONS):
         writer.collections[index].rule_known = False
-    format_require(writer, TABLES_FORMAT_EXTENDED)
+    writer.state.is_extended = True
     return tree_put(&writer.tables.database, RULES_KEY, RULES_KEY_SIZE, rules, size, PUT_UPSERT)
 
 

@@ -26,14 +26,13 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
-    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_TOMBSTONE, TABLES_FORMAT, TABLES_FORMAT_COMPRESSED,
-    TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader,
-    KindTraits, ResultHeader, StoredBody, body_compress, collection_create, collection_find, collection_read,
-    collection_write, compression_begin, compression_rule_write, conflict_delete, conflict_read, cover_flags,
-    cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key, identifier_spelling, is_foreign,
-    item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read, known_write, prefix_head_size,
-    rows_count, state_read, state_write, tables_bind, tables_home, tables_listed, tables_set, tag_format, timestamp_now,
-    vector_compare, vector_etag, vector_merge,
+    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
+    VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader, KindTraits, ResultHeader, StoredBody, body_compress,
+    collection_create, collection_find, collection_read, collection_write, compression_begin, compression_rule_write,
+    conflict_delete, conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse,
+    identifier_key, identifier_spelling, is_foreign, item_decode, item_vector, kind_extends, kind_known, kind_traits,
+    known_read, known_write, prefix_head_size, rows_count, state_read, state_write, tables_bind, tables_home,
+    tables_listed, tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -53,10 +52,6 @@ cdef int broken(Writer* writer, const char* what) noexcept nogil:
 
 cdef Txn* writer_txn(Writer* writer) noexcept nogil:
     return writer.tables.items.txn
-
-
-cdef inline void format_require(Writer* writer, uint32_t format) noexcept nogil:
-    writer.state.format = <uint32_t>max64(writer.state.format, format)
 
 
 # ---- the transaction's frame
@@ -142,7 +137,6 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
     cdef int code = state_read(&writer.tables, &writer.state)
     code = code or compression_begin(&writer.compression, &writer.tables, &writer.tables)
     if code == OK:
-        format_require(writer, TABLES_FORMAT_COMPRESSED if writer.compression.is_on else TABLES_FORMAT)
         writer.known_count = known_read(&writer.tables, writer.known)
         if writer.known_count < 0:
             code = -writer.known_count
@@ -530,7 +524,7 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
         header.name_size = <uint16_t>subject.name_size
         memcpy(row + size - subject.name_size, subject.name, subject.name_size)
         if not kind_extends(kind):
-            format_require(writer, TABLES_FORMAT_CONTENT)
+            writer.state.is_extended = True
     if body.size:
         memcpy(row + size, body.data, body.size)
     writer.state.last_etag = subject.etag

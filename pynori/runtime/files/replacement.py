@@ -128,7 +128,7 @@ def is_being_replaced(folder: Path) -> bool:
     staged = folder / REPLACING
     if not filesystem.exists(staged / _OBSOLETE):
         return False
-    if not filesystem.exists(staged / _MADE_FOR):  # Versions up to 0.3.0 did not write it.
+    if not filesystem.exists(staged / _MADE_FOR):  # Without digests, it counts for whichever files are there.
         return True
     try:
         old, new = msgspec.json.decode((staged / _MADE_FOR).read_bytes(), type=tuple[dict[str, str], dict[str, str]])

@@ -33,9 +33,11 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
-from pynori.server.databases.respelled_folders import respell_folders
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
+from pynori.upgrade.server.folder_names import DatabaseFolders
+from pynori.upgrade.server.steps import FOLDER_STEPS
+from pynori.upgrade.steps import run_steps
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 
@@ -82,13 +84,13 @@ class DatabaseFiles:
         return path is not None and filesystem.exists(path)
 
     def migrate_folder_names(self) -> None:
-        """Rename the folders that are spelled otherwise than their databases. Call this before any is opened."""
+        """Run the upgrade steps for the folders of the databases. Call this before any is opened."""
         if self._directory is None:
             return
         records = self._state.records
         names = [name for name in records.names() if records.is_here(name) and not self._state.files.is_unmade(name)]
         try:
-            respell_folders(self._directory, names)
+            run_steps(FOLDER_STEPS, DatabaseFolders(self._directory, names), self._directory)
         except OSError as error:  # The other databases are served, and the next start tries again.
             log.error("databases", f"the names of the folders in {self._directory} cannot be updated: {error}")
 

@@ -8,7 +8,6 @@ has the cluster's state, `Databases` a folder for each database, `Imports` the i
 
 from __future__ import annotations
 
-import contextlib
 import fcntl
 import os
 from pathlib import Path
@@ -21,8 +20,10 @@ from pynori.errors import CannotStart
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.system.host import sync_file
+from pynori.upgrade.server.directory_format import FORMAT, FORMAT_FILE
+from pynori.upgrade.server.steps import DIRECTORY_STEPS
+from pynori.upgrade.steps import run_steps
 
-FORMAT = 3  # `cluster/TABLES.md` lists the formats. An earlier one is raised to this when a server starts.
 SYSTEM = "System"
 SHARDS = "Shards"
 STRONG_LOGS = "StrongLogs"
@@ -41,7 +42,7 @@ class DataDirectory:
 
     @classmethod
     def acquire(cls, path: Path) -> DataDirectory:
-        """Make the directory if it is not there, and lock it. Raises: CannotStart, with the folder and the reason."""
+        """Make the directory if it is not there, lock it, and upgrade it. Raises: CannotStart, with the reason."""
         try:
             _refuse_ravendb(path)
             path.mkdir(parents=True, exist_ok=True)
@@ -50,7 +51,9 @@ class DataDirectory:
             raise CannotStart(f"data directory {path} cannot be used: {error.strerror}") from error
         try:
             _take_lock(path, lock)
-            _check_format(path)
+            if not filesystem.exists(path / FORMAT_FILE):
+                _write_format(path)
+            run_steps(DIRECTORY_STEPS, path, path)
             (path / "Databases").mkdir(exist_ok=True)
             sync_directory(path)
         except OSError as error:
@@ -105,27 +108,12 @@ def _refuse_ravendb(path: Path) -> None:
         )
 
 
-def _check_format(path: Path) -> None:
-    """Raise CannotStart if the directory has an unknown format. Otherwise give it this one, in its file `PYNORI`."""
-    format_file = path / "PYNORI"
-    if not filesystem.exists(format_file):
-        temporary = path / "PYNORI.new"
-        with temporary.open("w") as file:
-            file.write(f"format {FORMAT}\ncreated by pynori {pynori.__version__}\n")
-            file.flush()
-            # Synced before it gets its name: an empty file after a power cut would make the whole folder unreadable.
-            sync_file(file.fileno())
-        temporary.rename(format_file)
-        return
-    first_line = "nothing"
-    with contextlib.suppress(IndexError):
-        first_line = format_file.read_text(errors="replace").splitlines()[0]
-    if first_line not in [f"format {number}" for number in range(1, FORMAT + 1)]:
-        raise CannotStart(
-            f"data directory {path} has '{first_line}', but this version of pynori reads formats up to {FORMAT}"
-        )
-    if first_line != f"format {FORMAT}":
-        # Only one byte changes, which is atomic and needs no free space.
-        with format_file.open("r+b", buffering=0) as raw:
-            raw.write(f"format {FORMAT}".encode())
-            sync_file(raw.fileno())
+def _write_format(path: Path) -> None:
+    """Give a new directory its file `PYNORI`."""
+    temporary = path / f"{FORMAT_FILE}.new"
+    with temporary.open("w") as file:
+        file.write(f"format {FORMAT}\ncreated by pynori {pynori.__version__}\n")
+        file.flush()
+        # Synced before it gets its name: an empty file after a power cut would make the whole folder unreadable.
+        sync_file(file.fileno())
+    temporary.rename(path / FORMAT_FILE)

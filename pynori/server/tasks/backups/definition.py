@@ -34,7 +34,7 @@ from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_sup
 
 LOCAL, S3 = "Local", "S3"
 SCRIPT: Final = "GetBackupConfigurationScript"
-DAYS: Final = "CronDayMatching"  # "Both" or "Either"; a stored task without it is of version 0.1.0, and means "Either"
+DAYS: Final = "CronDayMatching"  # "Both" or "Either"; a stored task without it means "Either"
 _FREQUENCIES: Final = ("FullBackupFrequency", "IncrementalBackupFrequency")
 RESTORED_AT, RESTORED_FROM = "RestoredAt", "RestoredFromGroup"  # fields of a task that came from a restore
 AGE, COUNT = "MinimumBackupAgeToKeep", "MinimumBackupCountToKeep"

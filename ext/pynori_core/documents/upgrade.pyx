@@ -1,20 +1,97 @@
-"""Migrates the keys of ids that contain U+0130, the capital I with a dot, when an older database is opened.
+"""Brings the tables of an earlier format to the present one, in one transaction.
 
-An id is indexed by its key, which is its lower-cased form. Table formats 1 to 3 lowered U+0130 to a plain "i", so two
-different ids could share a key. From format 4 on, the letter stays unchanged. A *dotted* text is one that contains it.
+An id is indexed by its key, which is its lower-cased form. Formats 1 to 3 lowered U+0130, the capital I with a dot, to
+a plain "i", so two different ids could share a key. From format 4 on, the letter stays unchanged. A *dotted* text is
+one that contains it.
 
 `old_keys_find` scans the index of ids for affected keys. `old_keys_move` then rewrites their index entries, conflict
-lists and departures in one transaction. A collection with a dotted name keeps its old key and gets the new one too.
+lists and departures. A collection with a dotted name keeps its old key and gets the new one too, since its documents
+may state both.
 """
 
 from libc.string cimport memchr, memcmp, memcpy
 
-from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_clear, load16, output_append
+from pynori_core.base cimport (
+    E_INVALID, E_NOT_FOUND, E_VERSION, OK, Output, error_clear, error_set, load16, output_append, output_init,
+    output_release,
+)
+from pynori_core.storage cimport Txn, env_abort, env_begin_read, env_begin_write, env_commit, env_end_read
 from pynori_core.trees cimport (
     Cursor, IndexEntry, Value, cursor_first, cursor_init, cursor_next, cursor_value, table_find, table_index_delete,
     table_index_put, table_row,
 )
 
+cdef enum:
+    TABLES_FORMAT_DOTTED = 4           # from here on U+0130 keeps its own key
+    TABLES_FORMAT_EXTENDED = 5         # Formats 5 to 7 were given to databases that now have `is_extended`.
+
+
+cdef int upgrade_tables(Env* env, DocumentTables* tables, ErrorDetail* error) noexcept nogil:
+    cdef Output old_keys
+    cdef bint has_old_keys = False
+    cdef int code = OK
+    if tables.format == TABLES_FORMAT:
+        return OK
+    output_init(&old_keys, 0)
+    if tables.format < TABLES_FORMAT_DOTTED:
+        code = upgrade_survey(env, tables, &old_keys, &has_old_keys, error)
+    if code == OK and not env.read_only:
+        code = upgrade_commit(env, tables, &old_keys if has_old_keys else NULL, error)
+    elif code == OK and has_old_keys:
+        code = E_VERSION
+        error_set(error, code, b"the database must be upgraded before it can be read. Run pynori upgrade on it.")
+    output_release(&old_keys)
+    return code
+
+
+cdef int upgrade_survey(Env* env, const DocumentTables* opened, Output* old_keys, bint* has_old_keys,
+                        ErrorDetail* error) noexcept nogil:
+    """Collect the keys that have to move, and tell whether there is anything dotted."""
+    cdef DocumentTables tables
+    cdef Txn txn
+    cdef int code = env_begin_read(env, &txn)
+    if code == OK:
+        tables_bind(opened, &txn, &tables)
+        code = old_keys_find(&tables, old_keys)
+        has_old_keys[0] = code == OK and (old_keys.size != 0 or has_dotted_names(&tables))
+        error[0] = txn.error
+        env_end_read(&txn)
+    return code
+
+
+cdef int upgrade_commit(Env* env, DocumentTables* opened, const Output* old_keys, ErrorDetail* error) noexcept nogil:
+    """Move the old keys unless they are NULL, and store the state in the present format."""
+    cdef DocumentTables tables
+    cdef DatabaseState state
+    cdef Txn txn
+    cdef int code = env_begin_write(env, &txn)
+    if code != OK:
+        error[0] = txn.error
+        return code
+    tables_bind(opened, &txn, &tables)
+    code = state_read(&tables, &state)
+    if code == OK and old_keys != NULL:
+        code = old_keys_move(&tables, old_keys, state.collections)
+    if code == OK:
+        upgrade_state(&state)
+        code = state_write(&tables, &state)
+    if code != OK:
+        error[0] = txn.error
+        env_abort(&txn)
+        return code
+    code = env_commit(&txn, error)
+    if code == OK:
+        opened.format = TABLES_FORMAT
+    return code
+
+
+cdef void upgrade_state(DatabaseState* state) noexcept nogil:
+    if state.format < TABLES_FORMAT:
+        state.is_extended = state.format >= TABLES_FORMAT_EXTENDED
+        state.format = TABLES_FORMAT
+
+
+# ---- dotted ids
 
 cdef bint is_dotted(const uint8_t* text, size_t size) noexcept nogil:
     """Whether a text has the letter U+0130, which is C4 B0."""
@@ -71,6 +148,7 @@ cdef bint entry_item(DocumentTables* tables, const IndexEntry* entry, Item* item
 
 
 cdef int old_keys_find(DocumentTables* tables, Output* found) noexcept nogil:
+    """Append the old keys that have to move, each behind its size (uint16_t). What cannot be read stays as it is."""
     cdef Cursor cursor
     cdef Value value
     cdef IndexEntry entry
@@ -115,23 +193,17 @@ cdef bint has_dotted_names(DocumentTables* tables) noexcept nogil:
     return code == OK
 
 
-cdef int old_keys_move(DocumentTables* tables, const Output* found) noexcept nogil:
-    cdef DatabaseState state
+cdef int old_keys_move(DocumentTables* tables, const Output* found, uint32_t collections) noexcept nogil:
     cdef size_t at = 0
     cdef size_t size
-    cdef int code = state_read(tables, &state)
+    cdef int code = OK
     while code == OK and at < found.size:
         size = load16(found.data + at)
         code = move_entry(tables, found.data + at + sizeof(uint16_t), size)
         at += sizeof(uint16_t) + size
     if code == OK:
         code = move_departures(tables)
-    if code == OK:
-        code = add_names(tables, state.collections)
-    if code != OK:
-        return code
-    state.format = TABLES_FORMAT
-    return state_write(tables, &state)
+    return add_names(tables, collections) if code == OK else code
 
 
 cdef int move_entry(DocumentTables* tables, const uint8_t* old, size_t old_size) noexcept nogil:
