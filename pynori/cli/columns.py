@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Iterable, Sequence
 
 from pynori.runtime.reporting.log import one_line
@@ -14,11 +15,30 @@ def table(headings: Sequence[str], rows: Iterable[Sequence[Cell]]) -> list[str]:
     """The lines of a table. Columns with numbers are aligned to the right, and None is a dash."""
     given = list(rows)
     texts = [list(headings), *([one_line(figure(cell)) for cell in row] for row in given)]
-    widths = [max(map(len, column)) for column in zip(*texts, strict=True)]
-    pads = [
-        str.rjust if any(isinstance(row[at], int | float) for row in given) else str.ljust for at in range(len(widths))
-    ]
-    return ["  ".join(pad(text, n) for pad, text, n in zip(pads, row, widths, strict=True)).rstrip() for row in texts]
+    return align(texts, [any(isinstance(row[at], int | float) for row in given) for at in range(len(headings))])
+
+
+def align(rows: Sequence[Sequence[str]], right_aligned: Sequence[bool], *, has_rule: bool = False) -> list[str]:
+    """Pad the cells so that they form columns on a terminal. With `has_rule`, dashes follow the first row."""
+    widths = [max(map(_width, column)) for column in zip(*rows, strict=True)]
+    if has_rule:
+        rows = [*rows[:1], ["-" * width for width in widths], *rows[1:]]
+    lines = []
+    for row in rows:
+        cells = []
+        for text, width, is_right_aligned in zip(row, widths, right_aligned, strict=True):
+            padding = " " * (width - _width(text))
+            cells.append(padding + text if is_right_aligned else text + padding)
+        lines.append("  ".join(cells).rstrip())
+    return lines
+
+
+def _width(text: str) -> int:
+    """Return how many positions a text takes on a terminal."""
+    if text.isascii():
+        return len(text)
+    spacing = (character for character in text if not unicodedata.combining(character))
+    return sum(1 + (unicodedata.east_asian_width(character) in "WF") for character in spacing)
 
 
 def figure(value: Cell) -> str:

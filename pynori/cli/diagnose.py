@@ -9,13 +9,14 @@ from typing import Any
 import click
 
 from pynori import limits
-from pynori.cli.columns import figure, size, table, utc
+from pynori.cli.columns import figure, table, utc
 from pynori.cli.nodes import NODE_AS_TAG, name_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, say, show
 from pynori.client.http import database_path, with_query
 from pynori.letters import to_lower
 from pynori.runtime.reporting.log import LEVELS
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.scheduling import threads
 
 Json = dict[str, Any]
@@ -160,7 +161,7 @@ def storage(url: str, node: str | None, as_json: bool) -> None:
     def lines(report: Json) -> list[str]:
         times = ([names[name], *figures.values()] for name, figures in report["Times"].items())
         databases = (
-            [db["Name"], size(db["SizeBytes"]), db["Commits"], db["Syncs"], size(db["JournalBytes"]),
+            [db["Name"], format_size(db["SizeBytes"]), db["Commits"], db["Syncs"], format_size(db["JournalBytes"]),
              db["Checkpoints"], db["QueuedTransactions"], db["WriterWaits"]]
             for db in report["Databases"]
         )  # fmt: skip

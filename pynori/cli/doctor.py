@@ -12,9 +12,9 @@ import click
 
 from pynori import limits
 from pynori.cli import exit_codes
-from pynori.cli.columns import size
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.config import Settings
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.system import machine, resources
 from pynori.runtime.system.host import clock_error_ms, disk_usage, file_system, raise_open_files_max
 
@@ -67,7 +67,7 @@ def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
     yield _of_file_system(folder)
     usage = disk_usage(folder)
     percent = 100 * usage.free / max(1, usage.total)
-    measured = f"{size(usage.free)} of {size(usage.total)} ({percent:.0f} %)"
+    measured = f"{format_size(usage.free)} of {format_size(usage.total)} ({percent:.0f} %)"
     if percent < limits.DISK_FREE_WARN_PERCENT or usage.free < 2 * limits.DISK_FREE_REFUSE_BYTES:
         advice = "Free space or enlarge the disk. By default, writes are refused below 5 % or 512 MB."
         yield Finding("free space", "problem", measured, advice, usage.free)
@@ -81,7 +81,7 @@ def _of_disk(folder: Path, seconds: float, syncs_min: int) -> Iterator[Finding]:
         return
     yield _of_syncs(times_ms, syncs_min)
     expectation = "Bulk loads, checkpoints and restores write no faster than this."
-    yield Finding("writing", "ok" if rate >= 50 * limits.MIB else "note", f"{size(rate)}/s", expectation, rate)
+    yield Finding("writing", "ok" if rate >= 50 * limits.MIB else "note", f"{format_size(rate)}/s", expectation, rate)
 
 
 def _of_file_system(folder: Path) -> Finding:
@@ -117,10 +117,12 @@ def _of_syncs(times_ms: list[float], syncs_min: int) -> Finding:
 def _of_resources() -> Iterator[Finding]:
     memory = resources.memory_bytes_max()
     if memory < GIB // 2:
-        yield Finding("memory", "problem", size(memory), "Give the server at least 512 MB.", memory)
+        yield Finding("memory", "problem", format_size(memory), "Give the server at least 512 MB.", memory)
     else:
-        advice = f"Writes and indexing may use {size(memory // 2)} (Memory.BudgetInMb); the rest caches the files."
-        yield Finding("memory", "ok", size(memory), advice, memory)
+        advice = (
+            f"Writes and indexing may use {format_size(memory // 2)} (Memory.BudgetInMb); the rest caches the files."
+        )
+        yield Finding("memory", "ok", format_size(memory), advice, memory)
     count = resources.processors()
     advice = "Requests, commits and indexing share it. A second one lowers latency." if count == 1 else ""
     yield Finding("processors", "note" if count == 1 else "ok", str(count), advice, count)
@@ -131,7 +133,7 @@ def _of_resources() -> Iterator[Finding]:
     yield Finding("open files", "problem" if is_short else "ok", f"{files:,}", advice if is_short else "", files)
     if (size_bytes := machine.address_space_max()) is not None:
         advice = "Data files are mapped into large address ranges. Remove the limit (LimitAS, ulimit -v)."
-        yield Finding("address space", "problem", f"limited to {size(size_bytes)}", advice, size_bytes)
+        yield Finding("address space", "problem", f"limited to {format_size(size_bytes)}", advice, size_bytes)
 
 
 def _of_clock() -> Finding:

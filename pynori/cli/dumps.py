@@ -15,7 +15,6 @@ import msgspec
 from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
-from pynori.cli.import_report import shown_progress
 from pynori.cli.keys import given_key, key_of, with_keys
 from pynori.cli.named_database import ending_on_errors, is_served_encrypted, requiring_whole_database
 from pynori.cli.server import server_at
@@ -28,6 +27,8 @@ from pynori.importer.rows import BrokenFile
 from pynori.importer.source import PulledStream, peeked, unpacked
 from pynori.runtime.files.encodings import evident_encoding
 from pynori.runtime.reporting.log import one_line
+from pynori.runtime.reporting.progress import shown_progress
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key, key_in
 
@@ -156,7 +157,7 @@ def watched(file: IO[bytes], size_bytes: int | None) -> Iterator[IO[bytes]]:
         nonlocal offset
         piece = file.read(max(size, limits.CHUNK_SIZE_BYTES))
         offset += len(piece)
-        move(f"{offset // limits.MIB:,} MB read", offset, size_bytes)
+        move(f"{format_size(offset)} read", offset, size_bytes)
         return piece
 
     with shown_progress() as move:

@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from pynori import limits
-from pynori.cli import etl_cdc, etl_verify, exit_codes
+from pynori.cli import columns, etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_remote import Remote, Task, remote_at
 from pynori.cli.etl_targets import connection_string, kind_fields, parquet_fields, sql_tables
@@ -265,15 +265,15 @@ def list_all(database: str, as_json: bool) -> None:
     if as_json:
         print_json(tasks=tasks)
         return
-    rows: list[tuple[str, ...]] = [("NAME", "STATE", "NODE", "LAG", "LAST SUCCESS", "FAILED", "HOLDS", "ADDRESS")]
+    rows: list[tuple[str, ...]] = []
     errors: list[str] = []
     for task in tasks:
         for script in task["Stats"]:
             name = task["TaskName"] + (f"/{script['TransformationName']}" if len(task["Stats"]) > 1 else "")
             rows.append((name, *_cells(task, script["Statistics"]), task["Address"]))
             errors += filter(None, [script["Statistics"]["Error"] and f"{name}: {script['Statistics']['Error']}"])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    show(*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows), *errors)
+    headings = ("NAME", "STATE", "NODE", "LAG", "LAST SUCCESS", "FAILED", "HOLDS", "ADDRESS")
+    show(*columns.table(headings, rows), *errors)
 
 
 def _from_its_node(remote: Remote, task: Task) -> Task:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-import click
 import msgspec
 
 from pynori import limits
@@ -21,12 +20,10 @@ from pynori.importer.rejected import Rejection
 from pynori.importer.rows import BrokenFile
 from pynori.importer.run import Counts
 from pynori.runtime.reporting.log import one_line
-from pynori.runtime.time.clock import Clock, SystemClock
+from pynori.runtime.reporting.progress import shown_progress
 from pynori.security.keys import Key
 
-ShowProgress = Callable[[str, int, int | None], None]  # what is done, bytes read, all bytes
 _CLEAR_LINE = "\r\x1b[K"
-_BAR_WIDTH = 20  # characters; the line fits a terminal of 80
 _SHOWN_LENGTH_MAX = 400  # characters of a document, or of a list of columns
 
 
@@ -110,51 +107,6 @@ class Report:
         if counts.rejected:
             self.note(f"All rejected rows are in {self._rejected_path}")
             say("Either fix them there and import that file, or fix the original and run the same command again.")
-
-
-class ProgressLines:
-    """Progress where there is no terminal: a line now and then."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._said_ms = self._pass_began_ms = clock.monotonic_ms()
-        self._offset = 0
-
-    def __call__(self, done: str, offset: int, size_bytes: int | None) -> None:
-        now_ms = self._clock.monotonic_ms()
-        if offset < self._offset:
-            self._said_ms = self._pass_began_ms = now_ms
-        self._offset = offset
-        if now_ms - self._said_ms >= limits.IMPORT_PROGRESS_PERIOD_MS:
-            self._said_ms = now_ms
-            if size_bytes and offset:
-                left_s = (now_ms - self._pass_began_ms) / 1_000 * (size_bytes - offset) / offset
-                done += f", {offset / size_bytes:.0%}, {left_s:.0f} s left"
-            say(done)
-
-
-def shown_progress() -> AbstractContextManager[ShowProgress]:
-    return _bar() if sys.stderr.isatty() else nullcontext(ProgressLines(SystemClock()))
-
-
-@contextmanager
-def _bar() -> Iterator[ShowProgress]:
-    """Progress on a terminal: a bar in percent, with what is done behind it. Each pass over the file has its own."""
-    with ExitStack() as shown:
-        bar = None
-
-        def move(done: str, offset: int, size_bytes: int | None) -> None:
-            nonlocal bar
-            if bar is None or offset < bar.pos:
-                shown.close()
-                bar = shown.enter_context(click.progressbar(
-                    length=size_bytes or sys.maxsize, width=_BAR_WIDTH, file=sys.stderr,
-                    bar_template="[%(bar)s]  %(info)s  %(label)s" if size_bytes else "%(label)s",
-                ))  # fmt: skip
-            bar.label = done
-            bar.update(offset - bar.pos)
-
-        yield move
 
 
 def _in_words(found: Description) -> str:

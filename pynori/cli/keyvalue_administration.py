@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
 
-from pynori.cli import exit_codes
+from pynori.cli import columns, exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of
 from pynori.cli.backup_tasks import duration
 from pynori.cli.caution import DRY_RUN, show_dry_run
@@ -55,13 +55,14 @@ def status(url: str, shows_all: bool, as_json: bool) -> None:
     show(
         f"{len(placement['Shards'])} of {placement['TotalShards']} shards in use, replication factor "
         f"{placement['ReplicationFactor']}, {placement['ShardsToMove']} to move",
-        f"{'node':16} {'tag':4} {'address':24} {'zone':12} {'state':8} {'replicas':>8} {'leads':>6}",
     )
+    rows: list[Sequence[columns.Cell]] = []
     for node in placement["Nodes"]:
         state = "leaving" if node["IsLeaving"] else node["State"]
-        where = f"{node['Name']:16} {node['Tag']:4} {node['Address']:24} {node['Zone'] or '-':12}"
-        doubt = f"  {node['CannotVote']} replicas are old or lost, and cannot vote" if node.get("CannotVote") else ""
-        show(f"{where} {state:8} {node['Replicas']:8} {node['Leads']:6}{doubt}")
+        remark = f"{node['CannotVote']} replicas are old or lost, and cannot vote" if node.get("CannotVote") else ""
+        place = (node["Name"], node["Tag"], node["Address"], node["Zone"] or None)
+        rows.append((*place, state, node["Replicas"], node["Leads"], remark))
+    show(*columns.table(("node", "tag", "address", "zone", "state", "replicas", "leads", ""), rows))
     for shard in placement["Shards"]:
         if shows_all or shard["MovingTo"]:
             moving = f", moving to {' '.join(shard['MovingTo'])}" if shard["MovingTo"] else ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import difflib
-import unicodedata
 import warnings
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from pynori import Database
 from pynori.api.columns import cell_text, shortened
 from pynori.api.results import Results
 from pynori.cli import exit_codes
+from pynori.cli.columns import align
 from pynori.cli.explain import parameters_of
 from pynori.cli.files import using
 from pynori.cli.keys import with_keys
@@ -99,22 +99,11 @@ def _require_collection(opened: Database, text: str) -> None:
 
 
 def _print_table(columns: dict[str, list[Any]]) -> None:
-    padded = []
-    for name, values in columns.items():
-        cells = [one_line(shortened(cell_text(each))) for each in (name, *values)]
-        width = max(map(_width, cells))
-        cells.insert(1, "-" * width)
-        are_numbers = all(each is None or type(each) in (int, float) for each in values)
-        pad = str.rjust if are_numbers else str.ljust
-        padded.append([pad(cell, width + len(cell) - _width(cell)) for cell in cells])
-    show(*("  ".join(row).rstrip() for row in zip(*padded, strict=True)))
-
-
-def _width(text: str) -> int:
-    """The cells that a text takes in a terminal."""
-    if text.isascii():
-        return len(text)
-    return sum(1 + (unicodedata.east_asian_width(each) in "WF") for each in text if not unicodedata.combining(each))
+    if not columns:
+        return
+    texts = [[one_line(shortened(cell_text(value))) for value in (name, *values)] for name, values in columns.items()]
+    are_numbers = [all(value is None or type(value) in (int, float) for value in values) for values in columns.values()]
+    show(*align(list(zip(*texts, strict=True)), are_numbers, has_rule=True))
 
 
 def _print_csv(results: list[bytes]) -> None:

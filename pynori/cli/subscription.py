@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from pynori.api.subscriptions import STARTS, SubscriptionState
-from pynori.cli import exit_codes
+from pynori.cli import columns, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.known_collections import ALLOW_EMPTY, collection_names, require_collections
 from pynori.cli.named_database import database_at
@@ -51,9 +51,8 @@ def list_all(database: str, as_json: bool) -> None:
     if as_json:
         print_json(subscriptions=[msgspec.structs.asdict(each) for each in states])
         return
-    rows = [("NAME", "STATE", "NODE", "WORKERS", "LAG", "ACKNOWLEDGED", "TOMBSTONES", "QUERY"), *map(_row, states)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    show(*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows))
+    headings = ("NAME", "STATE", "NODE", "WORKERS", "LAG", "ACKNOWLEDGED", "TOMBSTONES", "QUERY")
+    show(*columns.table(headings, map(_row, states)))
     show(*(f"{state.name}: only for {', '.join(state.consumers)}" for state in states if state.consumers))
     show(*(f"{each.name}: {each.last_failure}" for each in states if each.last_failure))
 

@@ -12,12 +12,13 @@ import click
 
 from pynori import limits
 from pynori.cli.alerts import where
-from pynori.cli.columns import Cell, size, table, utc
+from pynori.cli.columns import Cell, table, utc
 from pynori.cli.nodes import name_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, show
 from pynori.client.http import HttpClient, ServerNotReachable
 from pynori.letters import to_lower
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.scheduling import threads
 
 Json = dict[str, Any]
@@ -97,9 +98,9 @@ def _node_row(node: Json) -> list[Cell]:
     latest = node["Latest"]
     return [
         name_of(node["Tag"]), to_lower(node["Role"]), latest["RequestsPerSecond"], latest["ErrorsPerSecond"],
-        latest["LatencyP50Ms"], latest["LatencyP99Ms"], latest["CpuPercent"], size(latest["MemoryBytes"]),
-        size(latest["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, latest["SyncMs"], latest["IndexLagSeconds"],
-        latest["ReplicationLagSeconds"],
+        latest["LatencyP50Ms"], latest["LatencyP99Ms"], latest["CpuPercent"], format_size(latest["MemoryBytes"]),
+        format_size(latest["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, latest["SyncMs"],
+        latest["IndexLagSeconds"], latest["ReplicationLagSeconds"],
     ]  # fmt: skip
 
 

@@ -21,13 +21,11 @@ from click.testing import CliRunner
 from pynori import limits
 from pynori.cli import import_rows
 from pynori.cli.files import write_lines
-from pynori.cli.import_report import ProgressLines
 from pynori.cli.main import cli
 from pynori.client.bulk_insert import bulk_insert
 from pynori.client.http import HttpClient
 from pynori.drill.launcher import LaunchedServer
 from pynori.importer.resume import digest
-from pynori.runtime.time.clock import ManualClock
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = [sys.executable, "-m", "pynori"]
@@ -383,13 +381,3 @@ def test_memory_does_not_grow(shop: Shop, monkeypatch: pytest.MonkeyPatch, frame
         finally:
             tracemalloc.stop()
     assert peaks[1] < 1.5 * peaks[0]
-
-
-def test_progress_tells_the_time_left(capsys: pytest.CaptureFixture[str]) -> None:
-    """Without a terminal there is a line now and then."""
-    clock = ManualClock()
-    show = ProgressLines(clock)
-    show("1 rows", 1, 100)
-    clock.advance(20_000)
-    show("9 rows", 25, 100)
-    assert capsys.readouterr().err == "9 rows, 25%, 60 s left\n"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import ExitStack
 from copy import copy
-from typing import Any
 
 from pynori.api.migrations.definitions import MigrationReport
+from pynori.runtime.reporting.progress import ProgressBar
 
 ProgressOption = bool | Callable[[MigrationReport], object]
 
@@ -18,19 +18,10 @@ class Progress(ExitStack):
     def __init__(self, option: ProgressOption) -> None:
         super().__init__()
         self._option = option
-        self._bar: Any = None
+        self._bar = self.enter_context(ProgressBar(" documents"))
 
     def show(self, report: MigrationReport) -> None:
         if callable(self._option):
             self._option(copy(report))
         elif self._option:
-            self._draw(report)
-
-    def _draw(self, report: MigrationReport) -> None:
-        from tqdm import tqdm
-
-        if self._bar is None:
-            bar = tqdm(desc=report.name, total=report.total_count, initial=report.done_count, unit=" documents")
-            self._bar = self.enter_context(bar)
-        self._bar.total = report.total_count
-        self._bar.update(report.done_count - self._bar.n)
+            self._bar(report.name, report.done_count, report.total_count)

@@ -12,6 +12,7 @@ from pynori_core.storage import DISK_TIME_BOUNDS_MS, disk_times
 
 from pynori import limits
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.system import resources
 from pynori.runtime.system.host import machine_memory
 from pynori.server.base.service import Service
@@ -85,10 +86,10 @@ class MachineWatch(Service):
         limit_bytes = resources.memory_bytes_max(self._root)
         available, total = machine_memory(self._root) or (1, 1)
         if used_bytes * 100 >= limit_bytes * limits.MEMORY_ALERT_PERCENT:
-            text = f"memory is short: the process uses {used_bytes // limits.MIB} MB of {limit_bytes // limits.MIB} MB"
+            text = f"memory is short: the process uses {format_size(used_bytes)} of {format_size(limit_bytes)}"
             yield Problem("memory", text, "Lower Memory.BudgetInMb, or give the process more memory.")
         elif available * 100 < total * limits.MEMORY_FREE_PERCENT_MIN:
-            text = f"memory is short: the machine has {available // limits.MIB} MB available"
+            text = f"memory is short: the machine has {format_size(available)} available"
             advice = "Stop other programs on the machine, or lower Memory.BudgetInMb."
             yield Problem("memory", text, advice, severity=Severity.HINT)
 

@@ -26,6 +26,7 @@ from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.metrics import Metrics
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
@@ -127,7 +128,7 @@ class Monitor(Service):
     def look(self, problems: list[Problem] | None = None) -> None:
         """Bring the alerts up to date."""
         for database_id, id, size_bytes in take_huge_documents():
-            text = f"a document of {size_bytes / limits.MIB:.0f} MB was stored: {id}"
+            text = f"a document of {format_size(size_bytes)} was stored: {id}"
             for opened in self.databases.open_databases():
                 if opened.database.id == format_database_id(database_id):
                     self.alerts.note(

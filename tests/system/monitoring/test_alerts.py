@@ -298,7 +298,7 @@ def test_hints_name_bad_usage_and_outlast_a_restart(tmp_path):
         ]
         commands.append({"Type": "PUT", "Id": "novel", "Document": {"Text": "x" * 6 * limits.MIB}})
         await ask(node, "POST", f"{DB}/bulk_docs", {"Commands": commands}, 201)
-        huge = await raised(node, "huge-documents", "6 MB was stored: novel", "db")
+        huge = await raised(node, "huge-documents", "6.0 MB was stored: novel", "db")
         await ask(node, "POST", f"{DB}/queries", {"Query": "from Rows limit 2048"})
         await ask(node, "POST", f"{DB}/streams/queries", {"Query": "from Rows"})
         assert not await alerts(node, "huge-results")

@@ -29,6 +29,7 @@ from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS
 from pynori.parts.part import Part
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.scheduling.background import BY_DATABASE_ID, Background
 from pynori.runtime.scheduling.gates import Gate, Gates
 from pynori.runtime.scheduling.tasks import Tasks
@@ -153,7 +154,7 @@ class DatabaseLimits(Part):
         reason = None
         if 0 < megabytes * MIB <= self._size_bytes:
             reason = (
-                f"the database '{self.name}' uses {self._size_bytes // MIB:,} MB and has reached {Limit.SIZE} "
+                f"the database '{self.name}' uses {format_size(self._size_bytes)} and has reached {Limit.SIZE} "
                 f"({megabytes}). Reads and deletions continue. Delete documents or indexes, or ask an operator to "
                 "raise the limit."
             )

@@ -40,6 +40,7 @@ from pynori.etl.targets.sql import SqlTarget
 from pynori.parts.fields import SWITCH, TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
@@ -305,7 +306,7 @@ class CdcSink(Pipeline):
         problems = super().problems()
         slot = self._activity.slot
         if slot is not None and slot.held_bytes > limits.CDC_HELD_WAL_BYTES_WARN:
-            text = f"{self.title} makes PostgreSQL keep {slot.held_bytes // limits.MIB} MB of WAL"
+            text = f"{self.title} makes PostgreSQL keep {format_size(slot.held_bytes)} of WAL"
             advice = "Let the task catch up or remove it, before the source's disk is full."
             problems.append(Problem(f"cdc-wal/{self.id}", text, advice, severity=Severity.HINT))
         if titles := self._activity.restricted_tables:
