@@ -44,10 +44,9 @@ BUCKET_PREFIX = "s3://"
 _STATUS = re.compile(r"status code: (\d{3}[A-Za-z ]*)")
 _WANTS_CHECKSUM = re.compile(r"status code: 400.*(Content-MD5|x-amz-checksum)", re.DOTALL | re.IGNORECASE)
 _FAILED_ABORT = re.compile(r"performing DELETE \S*uploadId=")
-_ODD_KEY = re.compile(r"InvalidPath|Encountered object with invalid path")
+_ODD_KEY = re.compile(r'^Encountered object with invalid path.*?\n +path: ("[^\n]*"),', re.DOTALL)
 # The environment variables that need not be hidden from obstore, because our options override them or it ignores them.
 _HARMLESS = re.compile(r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION|ENDPOINT.*|CA_BUNDLE)")
-_CONTROL = re.compile("[\0-\x1f\x7f]")
 _environment_lock = threading.Lock()
 
 
@@ -108,10 +107,7 @@ class Bucket(Destination):
         return f"{BUCKET_PREFIX}{self._settings.bucket_name}/{self._folder}".rstrip("/")
 
     def list(self, folder: str = "") -> list[Entry]:
-        entries = _result(self._begin("list", folder, self._entries))
-        return sorted(
-            entry for entry in entries if entry.name not in ("", ".", "..") and not _CONTROL.search(entry.name)
-        )
+        return sorted(_result(self._begin("list", folder, self._entries)))
 
     def read(self, name: str) -> BinaryIO:
         def fetch(start: int, end: int) -> memoryview:
@@ -139,20 +135,7 @@ class Bucket(Destination):
         return f"{self._folder}/{checked_name(name)}".strip("/")
 
     def _entries(self, key: str) -> Sequence[Entry]:
-        """List a folder. If it has a key that obstore cannot handle, fall back to `s3_listing.py`."""
-        try:
-            listing = self._store().list_with_delimiter(key or None)
-        except Exception as error:
-            if not _ODD_KEY.search(f"{type(error).__name__} {error}"):
-                raise
-            from pynori.backup.s3_listing import Listing  # its libraries take long to import
-
-            settings = self._settings
-            url = str(self.endpoint) if self._is_in_host else f"{self.endpoint}/{settings.bucket_name}"
-            credentials = settings.aws_access_key, settings.aws_secret_key, settings.aws_session_token
-            return tuple(
-                Listing(url, settings.aws_region_name, *credentials, _authorities()).entries(key and f"{key}/")
-            )
+        listing = self._store().list_with_delimiter(key or None)
         entries = [Entry(prefix.rpartition("/")[2], True) for prefix in listing["common_prefixes"]]
         # Consoles make a folder as an empty object.
         files = [file for file in listing["objects"] if file["path"] != key]
@@ -365,6 +348,11 @@ def _describe_failure(text: str, settings: _Settings) -> str:
     The body of a response is quoted only if it is an S3 error, because the URL may be that of any other service.
     Credentials in it are masked.
     """
+    if odd_key := _ODD_KEY.search(text):
+        return (
+            f"the key or prefix {odd_key[1][:300]} has a control character, or a segment that is empty, '.' or '..'. "
+            "Rename that object, or give the backups a folder of their own."
+        )
     if status := _STATUS.search(text):
         code, reason = re.search(r"<Code>(\w{1,60})</Code>", text), re.search(r"<Message>([^<]+)</Message>", text)
         why = f"the server responded with {status[1].strip()}" + (f" ({code[1]})" if code else "")

@@ -18,7 +18,6 @@ from pynori import limits
 from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Bucket, Entry
 from pynori.backup.destinations_s3 import settings_at
-from pynori.backup.s3_listing import Listing
 from pynori.errors import StorageFailed
 from tests.backup.s3 import KEY, SECRET
 from tests.backup.test_tasks import ONCE, ask, begin, chains, ended, task_to, write
@@ -175,26 +174,37 @@ def test_an_error_keeps_the_reason_and_no_secret(s3: S3, name: str) -> None:
         upload(s3.settings, name)
 
 
-@pytest.mark.parametrize("key", ["shop//notes.txt", "shop/logs/a//b", "shop/../x", "shop/./x", "shop/a\x7fb"])
-def test_a_foreign_key_breaks_no_listing(s3: S3, key: str) -> None:
-    s3.objects = {key: b"", "shop/": b"", "shop/a b+ü/file": b"12", "shop/top": b"1"}
+@pytest.mark.parametrize(
+    ("key", "shown"),
+    [
+        ("shop//notes.txt", "shop//"),
+        ("shop/logs//b", "shop/logs//"),
+        ("shop/../x", "shop/../"),
+        ("shop/./x", "shop/./"),
+        ("shop/a\nb", "shop/a\\nb"),
+    ],
+)
+def test_a_key_that_cannot_be_listed_is_named(s3: S3, key: str, shown: str) -> None:
+    s3.objects = {"shop/": b"", "shop/a b+ü/file": b"12", "shop/top": b"1", "other//file": b""}
     assert Bucket(s3.settings).files(depth=2) == {"a b+ü/file": 2, "top": 1}
+    s3.objects[key] = b""
+    with pytest.raises(StorageFailed, match="Rename that object") as failure:
+        Bucket(s3.settings).files(depth=2)
+    assert f'"{shown}"' in str(failure.value)
 
 
-def test_a_real_server_accepts_the_signature_of_our_listing(s3_settings: dict[str, Any]) -> None:
-    bucket, prefix = Bucket(s3_settings), f"{s3_settings['RemoteFolderName']}/a b+ü~/"
+def test_a_real_server_lists_names_that_need_escapes(s3_settings: dict[str, Any]) -> None:
+    bucket = Bucket(s3_settings)
     for name in ("a b+ü~/c d/e", "a b+ü~/f+g h"):
         with bucket.write(name) as file:
             file.write(b"1")
-    listing = Listing(f"{bucket.endpoint}/backups", "us-east-1", KEY, SECRET, "", None)
-    assert list(listing.entries(prefix)) == bucket.list("a b+ü~") == [Entry("c d", True), Entry("f+g h", False, 1)]
+    assert bucket.list("a b+ü~") == [Entry("c d", True), Entry("f+g h", False, 1)]
 
 
 def test_an_archived_file_begins_a_new_chain(tmp_path: Path, s3: S3) -> None:
-    """Neither it nor a foreign key fails a task, a one-time backup or the list of backups."""
+    """It fails neither a task, nor a one-time backup, nor the list of backups."""
 
     async def steps(cluster: Cluster) -> None:
-        s3.objects["shop//notes.txt"] = b""
         task = task_to("", LocalSettings=None, S3Settings=s3.settings)
         node, id = await begin(cluster, task)
         for target in [f"{ONCE}/database?taskId={id}&isFullBackup=false"] * 2 + [ONCE]:
@@ -224,7 +234,7 @@ def test_a_private_authority_is_trusted_by_aws_ca_bundle(tmp_path: Path, monkeyp
     files = Certificates(tmp_path)
     (tls := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)).load_cert_chain(files.server_path)
     server = S3()
-    server.socket, server.objects = tls.wrap_socket(server.socket, server_side=True), {"shop//x": b"", "shop/a": b""}
+    server.socket, server.objects = tls.wrap_socket(server.socket, server_side=True), {"shop/a": b""}
     settings = server.settings | {"CustomServerUrl": f"https://127.0.0.1:{server.server_port}"}
     with server.running():
         with pytest.raises(StorageFailed, match="not trusted"):

@@ -30,9 +30,6 @@ from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.host import defer_accepts, port_owner
 
 if TYPE_CHECKING:
-    from http.client import HTTPResponse
-    from urllib.request import BaseHandler, Request
-
     from pynori_core.net import Network
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
@@ -258,14 +255,6 @@ def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSock
     return secured
 
 
-def open_url(request: Request, timeout_ms: int, *handlers: BaseHandler) -> HTTPResponse:
-    """Send a request to a third-party service, in Pynori's name. Blocks. Raises what `urlopen` does."""
-    from urllib.request import build_opener
-
-    request.add_header("User-Agent", USER_AGENT)
-    return cast("HTTPResponse", build_opener(*handlers).open(request, timeout=timeout_ms / 1_000))
-
-
 def post_to_service(
     url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int
 ) -> tuple[int, bytes, str]:
@@ -278,13 +267,13 @@ def post_to_service(
     """
     from http.client import HTTPException
     from urllib.error import HTTPError
-    from urllib.request import Request
+    from urllib.request import Request, build_opener
 
-    request = Request(url, json, {"Content-Type": "application/json"})
+    request = Request(url, json, {"Content-Type": "application/json", "User-Agent": USER_AGENT})
     if key is not None:
         request.add_unredirected_header("Authorization", f"Bearer {key}")
     try:
-        with open_url(request, timeout_ms) as response:
+        with build_opener().open(request, timeout=timeout_ms / 1_000) as response:
             return response.status, response.read(size_bytes_max), ""
     except HTTPError as refusal:
         with refusal:
