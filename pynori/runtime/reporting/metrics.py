@@ -10,13 +10,13 @@ from __future__ import annotations
 import resource
 import sys
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from pynori.runtime.reporting.exposition import exposition
 from pynori.runtime.system.host import process_memory
 from pynori.runtime.time.clock import Clock
 
@@ -103,7 +103,7 @@ class Metrics(Collector):
 
     def render(self) -> bytes:
         """Return the body of `/metrics`, whose type is `text/plain; version=1.0.0; charset=utf-8`."""
-        return exposition(self.collect())
+        return generate_latest(self)
 
     def collect(self) -> Iterator[Metric]:
         yield from self._collect_requests()
@@ -158,3 +158,10 @@ def _cumulated(counts: list[int]) -> Iterator[int]:
     for count in counts:
         total += count
         yield total
+
+
+def filled(family: CounterMetricFamily | GaugeMetricFamily, rows: Iterable[tuple[Sequence[str], float]]) -> Metric:
+    """Add a sample for each row of label values and a number, and return the family."""
+    for labels, value in rows:
+        family.add_metric(labels, value)
+    return family

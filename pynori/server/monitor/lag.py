@@ -21,7 +21,7 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.indexes.index import Index
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime.reporting.exposition import filled
+from pynori.runtime.reporting.metrics import filled
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
@@ -182,7 +182,7 @@ class LagWatch(Service):
         lags = self.measure()
         names = ("database", "index")
         indexes = [
-            ({"database": lag.opened.name, "index": index.name}, (index, is_stale, seconds))
+            ((lag.opened.name, index.name), (index, is_stale, seconds))
             for lag in lags
             for index, is_stale, seconds in lag.indexes
         ]

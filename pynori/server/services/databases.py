@@ -18,7 +18,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime.reporting.exposition import filled
+from pynori.runtime.reporting.metrics import filled
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.system import resources
 from pynori.server.base.service import Service
@@ -188,9 +188,7 @@ def _replication_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     resolved = CounterMetricFamily(
         "pynori_conflicts_resolved", "Conflicts that rules have resolved on this node.", labels=["database"]
     )
-    yield filled(
-        resolved, (({"database": instance.name}, instance.replication.resolver.resolved) for instance in opened)
-    )
+    yield filled(resolved, (([instance.name], instance.replication.resolver.resolved) for instance in opened))
     links = [(link_labels(instance.name, link), link) for instance in opened for link in instance.replication.outgoing]
     for kind, rows in ((GaugeMetricFamily, _LINK_GAUGES), (CounterMetricFamily, _LINK_COUNTERS)):
         for name, sentence, attribute in rows:
@@ -198,8 +196,9 @@ def _replication_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
             yield filled(family, ((labels, getattr(link, attribute)) for labels, link in links))
 
 
-def link_labels(database: str, link: OutgoingLink) -> dict[str, str]:
-    return {"database": database, "destination": link.destination.name, "task": str(link.destination.task_id or "")}
+def link_labels(database: str, link: OutgoingLink) -> tuple[str, str, str]:
+    """Return the values of LINK_LABELS."""
+    return database, link.destination.name, str(link.destination.task_id or "")
 
 
 def _database_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
@@ -209,7 +208,7 @@ def _database_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     labelled_statistics = []
     for instance in opened:
         try:
-            labelled_statistics.append(({"database": instance.name}, instance.database.statistics()))
+            labelled_statistics.append(([instance.name], instance.database.statistics()))
         except PynoriError:
             # A broken database must not hide the metrics of the others.
             readable.add_metric([instance.name], 0)

@@ -14,7 +14,6 @@ from urllib.parse import urlencode
 
 import pytest
 import yaml
-from prometheus_client.parser import text_string_to_metric_families
 
 from pynori.cli.checklist_items import ITEMS, Evidence, Prometheus
 from tests.ports import free_port
@@ -119,20 +118,6 @@ def test_the_page_lists_every_metric(nodes):
     assert PAGE.read_text() == page(), "run: python -m tests.system.monitoring.metrics_page"
     names = re.findall(r"^# TYPE (\w+)", read(nodes[0].url + "/metrics"), re.MULTILINE)
     assert len(names) == len(set(names)) and set(names) <= set(re.findall(r"^\| `(\w+)`", PAGE.read_text(), re.M))
-
-
-def test_a_scrape_is_what_the_library_would_write():
-    from prometheus_client import generate_latest
-    from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
-
-    from pynori.runtime.reporting.exposition import exposition
-
-    odd = CounterMetricFamily("odd", 'A "help" with \\ and\nlines.', labels=["b", "a"])
-    for value in (0, True, 1.5, 2**40, float("inf"), -3):
-        odd.add_metric([f'in\\dex "{value}"\n', "Zürich"], value)
-    families = [odd, HistogramMetricFamily("times", "Times.", [("0.5", 1), ("+Inf", 2)], 3.0)]
-    assert exposition(families) == generate_latest(type("Fixed", (), {"collect": lambda _: families})())
-    assert len(list(text_string_to_metric_families(exposition(families).decode()))) == 2
 
 
 # ---- the checklist
