@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from enum import IntEnum
-from typing import Annotated, ClassVar
+from typing import Annotated
 
 from pynori import limits
 from pynori.rpc.connection import Route
@@ -36,8 +36,6 @@ class HealthListRequest(Message):
 
 class HealthListResponse(Message):
     class StatusesEntry(Message):
-        IS_MAP_ENTRY: ClassVar[bool] = True
-
         key: Annotated[str, 1] = ""
         value: Annotated[HealthCheckResponse | None, 2] = None
 

@@ -7,7 +7,7 @@ Fields that Pynori adds to one of NoriKV's messages are numbered from 101, so th
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, ClassVar
+from typing import Annotated
 
 from pynori.rpc.schema import Message, Type
 
@@ -27,7 +27,6 @@ class PutRequest(Message):
 
 class PutResponse(Message):
     class MetaEntry(Message):
-        IS_MAP_ENTRY: ClassVar[bool] = True
         key: Annotated[str, 1] = ""
         value: Annotated[str, 2] = ""
 
@@ -43,7 +42,6 @@ class GetRequest(Message):
 
 class GetResponse(Message):
     class MetaEntry(Message):
-        IS_MAP_ENTRY: ClassVar[bool] = True
         key: Annotated[str, 1] = ""
         value: Annotated[str, 2] = ""
 

@@ -4,20 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Annotated, Any, ClassVar
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
 
 from pynori.rpc.connection import Route
-from pynori.rpc.descriptors import describe, symbols
-from pynori.rpc.schema import Message, Method, Type, schema_of
+from pynori.rpc.schema import Message, Method, Type
 from pynori.rpc.status import Status
 from pynori.rpc.stream import Stream, streaming
 
-FILES = {
-    "norikv.v1": "norikv.proto",
-    "grpc.health.v1": "grpc/health/v1/health.proto",
-    "grpc.reflection.v1": "grpc/reflection/v1/reflection.proto",
-    "grpc.reflection.v1alpha": "grpc/reflection/v1alpha/reflection.proto",
-}
+
+class DescribedFile(msgspec.Struct):
+    """A .proto file as protoc has compiled it. `ci/descriptors` writes these into descriptors.json."""
+
+    descriptor: bytes  # a FileDescriptorProto
+    symbols: str  # the full names of its services, methods, types and fields, with spaces between them
+
+
+def described_files() -> dict[str, DescribedFile]:
+    """Return the files that the service describes, by their names."""
+    content = Path(__file__).with_name("descriptors.json").read_bytes()
+    return msgspec.json.decode(content, type=dict[str, DescribedFile])
 
 
 class ExtensionRequest(Message):
@@ -26,10 +34,6 @@ class ExtensionRequest(Message):
 
 
 class ServerReflectionRequest(Message):
-    ONE_OF: ClassVar[tuple[str, ...]] = (
-        "message_request", "file_by_filename", "file_containing_symbol", "file_containing_extension",
-        "all_extension_numbers_of_type", "list_services",
-    )  # fmt: skip
     host: Annotated[str, 1] = ""
     file_by_filename: Annotated[str | None, 3] = None
     file_containing_symbol: Annotated[str | None, 4] = None
@@ -61,10 +65,6 @@ class ErrorResponse(Message):
 
 
 class ServerReflectionResponse(Message):
-    ONE_OF: ClassVar[tuple[str, ...]] = (
-        "message_response", "file_descriptor_response", "all_extension_numbers_response", "list_services_response",
-        "error_response",
-    )  # fmt: skip
     valid_host: Annotated[str, 1] = ""
     original_request: Annotated[ServerReflectionRequest | None, 2] = None
     file_descriptor_response: Annotated[FileDescriptorResponse | None, 4] = None
@@ -104,10 +104,8 @@ class _Reflection:
     def _files(self) -> dict[str, bytes]:
         """The encoded descriptors, by the name of the file and by each name in it."""
         files = {}
-        for package, name in FILES.items():
-            if methods := [method for method in self._methods if method.service.rpartition(".")[0] == package]:
-                file = describe(name, package, methods)
-                files.update(dict.fromkeys((name, *symbols(file)), schema_of(type(file)).encode(file)))
+        for name, file in described_files().items():
+            files.update(dict.fromkeys((name, *file.symbols.split()), file.descriptor))
         return files
 
     def _respond(self, request: ServerReflectionRequest) -> ServerReflectionResponse:

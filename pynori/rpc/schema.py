@@ -14,7 +14,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from types import NoneType
-from typing import Any, ClassVar, Generic, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Generic, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 from pynori_core.rpc import Schema
@@ -35,9 +35,6 @@ class Type(IntEnum):
 
 class Message(Struct, gc=False):
     """The base of all messages."""
-
-    IS_MAP_ENTRY: ClassVar[bool] = False
-    ONE_OF: ClassVar[tuple[str, ...]] = ()  # the name of its oneof, then those of the fields in it
 
 
 class Field(NamedTuple):

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError
 
 from pynori.rpc import health, messages, methods, reflection
-from pynori.rpc.descriptors import FileDescriptor, describe
 from pynori.rpc.schema import Message, Method, Type, fields_of, schema_of
 from tests.rpc import generated
 
@@ -24,26 +24,41 @@ UNKNOWN = (
 )
 
 
-def described(name: str, package: str, chosen: list[Method]) -> descriptor_pb2.FileDescriptorProto:
-    return descriptor_pb2.FileDescriptorProto.FromString(
-        schema_of(FileDescriptor).encode(describe(name, package, chosen))
-    )
+def assert_same_fields(message: type[Message], described: Descriptor) -> None:
+    theirs = {field.name: (field.number, field.type, field.is_repeated) for field in described.fields}
+    assert {field.name: (field.number, field.type, field.is_repeated) for field in fields_of(message)} == theirs
+    assert message.__name__ == described.name
+    for field in fields_of(message):
+        their_field = described.fields_by_name[field.name]
+        if field.type == Type.MESSAGE:
+            assert_same_fields(field.target, their_field.message_type)
+        elif field.type == Type.ENUM:
+            values = {value.name: value.number for value in their_field.enum_type.values}
+            assert {value.name: value.value for value in field.target} == values
 
 
-def test_the_classes_equal_the_shipped_file() -> None:
-    """What reflection tells is what protoc makes of the file."""
-    ours, theirs = described("norikv.proto", "norikv.v1", METHODS), generated.descriptor()
-    assert list(ours.service) == list(theirs.service)
-    assert {each.name: each for each in ours.message_type} == {each.name: each for each in theirs.message_type}
+def test_reflection_tells_what_protoc_makes_of_the_shipped_file() -> None:
+    stored = descriptor_pb2.FileDescriptorProto.FromString(reflection.described_files()["norikv.proto"].descriptor)
+    compiled = generated.descriptor()
+    assert list(stored.service) == list(compiled.service), "run ci/descriptors"
+    assert list(stored.message_type) == list(compiled.message_type), "run ci/descriptors"
 
 
-def test_the_standard_services_have_valid_descriptors() -> None:
+def test_the_methods_and_classes_equal_the_descriptors() -> None:
+    files = reflection.described_files().values()
     pool = descriptor_pool.DescriptorPool()
-    pool.Add(described("health.proto", "grpc.health.v1", [health.CHECK, health.LIST, health.WATCH]))
-    assert pool.FindMessageTypeByName("grpc.health.v1.HealthListResponse.StatusesEntry").GetOptions().map_entry
-    pool.Add(described("reflection.proto", "grpc.reflection.v1", [reflection.V1]))
-    assert pool.FindEnumTypeByName("grpc.health.v1.HealthCheckResponse.ServingStatus").values[1].name == "SERVING"
-    assert len(pool.FindOneofByName("grpc.reflection.v1.ServerReflectionRequest.message_request").fields) == 5
+    services = [
+        service for file in files for service in pool.AddSerializedFile(file.descriptor).services_by_name.values()
+    ]
+    described = {f"/{service.full_name}/{method.name}": method for service in services for method in service.methods}
+    symbols = {symbol for file in files for symbol in file.symbols.split()}
+    for method in [*METHODS, health.CHECK, health.LIST, health.WATCH, reflection.V1, reflection.V1ALPHA]:
+        theirs = described.pop(f"/{method.service}/{method.name}")
+        assert (method.streams_requests, method.streams_responses) == (theirs.client_streaming, theirs.server_streaming)
+        assert_same_fields(method.request, theirs.input_type)
+        assert_same_fields(method.response, theirs.output_type)
+        assert {method.service, theirs.full_name, theirs.input_type.full_name} <= symbols
+    assert not described
 
 
 def draw(dice: random.Random, kind: type[Message]) -> Message:
