@@ -81,7 +81,7 @@ def _file_at(address: int) -> str:
     """Return the file of the loaded library that contains an address."""
     description = (ctypes.c_char_p * 4)()  # a Dl_info, which begins with the name of the file
     ctypes.CDLL(None).dladdr(ctypes.c_void_p(address), description)
-    return os.fsdecode(description[0])
+    return os.fsdecode(description[0] or b"")
 
 
 @functools.cache
