@@ -11,10 +11,6 @@ CONSTANTS = {
 }
 STRUCTURES = {
     "struct statfs": (host._MACOS_STATFS, ("f_bsize", "f_blocks", "f_bavail")),
-    "struct rusage_info_v0": (
-        host._MACOS_USAGE,
-        ("ri_user_time", "ri_system_time", "ri_resident_size", "ri_phys_footprint"),
-    ),
 }
 
 

@@ -2,6 +2,7 @@
 
 import errno
 import fcntl
+import mmap
 import os
 import resource
 import select
@@ -65,6 +66,15 @@ def test_an_allocated_file_has_its_size(form: None, tmp_path: Path) -> None:
 
 def test_cpu_time_is_in_milliseconds(form: None) -> None:
     assert time.process_time() * 900 < host.cpu_time_ms(os.getpid()) < time.process_time() * 1_100
+
+
+def test_memory_that_is_written_counts_as_private() -> None:
+    _, before = host.process_memory()
+    with mmap.mmap(-1, 64 * 2**20, flags=mmap.MAP_PRIVATE) as block:
+        block[:: mmap.PAGESIZE] = b"1" * (len(block) // mmap.PAGESIZE)
+        resident, private = host.process_memory(os.getpid())
+    available, total = host.machine_memory()
+    assert before + 48 * 2**20 < private < resident < total and 0 < available < total
 
 
 def test_another_spelling_of_a_folder_leads_into_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,8 +9,9 @@ import pytest
 from pynori.server.process.pressure import PressureWatch
 
 
-def test_hints_come_and_go(tmp_path: Path) -> None:
+def test_hints_come_and_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A system that tells nothing gives none. Stolen time, slow writes and stalls each give one while they last."""
+    monkeypatch.setattr("psutil.PROCFS_PATH", str(tmp_path / "proc"))
     clock = SimpleNamespace(monotonic_ms=lambda: 0)
     watch, number = PressureWatch(tmp_path, clock, tmp_path), tmp_path.stat().st_dev
     watch.look()

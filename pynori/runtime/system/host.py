@@ -5,6 +5,7 @@ tested there. macOS runs the POSIX form, and has a branch of its own only where 
 A measurement that a system does not offer is reported as unknown. `pynori_system.h` does the same for the engine.
 
 Every program that opens a database imports this module, so it imports the slower libraries only where it needs them.
+That includes psutil, which takes the measurements that it has.
 """
 
 from __future__ import annotations
@@ -15,7 +16,6 @@ import fcntl
 import functools
 import math
 import os
-import re
 import resource
 import select
 import socket
@@ -187,17 +187,15 @@ def _pipe_with(content: bytes) -> Iterator[str]:
         yield f"/dev/fd/{reader}"
 
 
-def file_system(folder: Path, mounts: Path = Path("/proc/self/mounts")) -> tuple[str, set[str]]:
+def file_system(folder: Path) -> tuple[str, set[str]]:
     """Return the type and the options of the mount that holds a resolved path. The type is "" if it is unknown."""
-    mount: tuple[str, set[str]] = ("", set())
-    deepest = 0
-    for line in _read_report(mounts).splitlines():
-        _, escaped, kind, options, *_ = line.split(" ")
-        point = Path(re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), escaped))
-        if folder.is_relative_to(point) and len(point.parts) >= deepest:  # a later mount hides an earlier one
-            mount = (kind, set(options.split(",")))
-            deepest = len(point.parts)
-    return mount
+    import psutil
+
+    with contextlib.suppress(OSError, ValueError):
+        mounts = [mount for mount in psutil.disk_partitions(all=True) if folder.is_relative_to(mount.mountpoint)]
+        mount = max(reversed(mounts), key=lambda mount: len(mount.mountpoint))  # A later mount hides an earlier one.
+        return mount.fstype, set(mount.opts.split(","))
+    return "", set()
 
 
 # ---------------------------------------------------------------- waiting
@@ -284,7 +282,6 @@ SEND_WITHOUT_SIGNAL: Final[int] = _MACOS_MSG_NOSIGNAL if IS_MACOS else socket.MS
 
 _SOCKET_PATH_SIZE_MAX = 107 if IS_LINUX else 103
 _MACOS_TCP_RXT_CONNDROPTIME = 0x80
-_LISTENING = "0A"  # the state of a listening socket in /proc/net/tcp
 # Of Linux's `tcp_info`: tcpi_unacked, tcpi_bytes_acked and tcpi_notsent_bytes, which it has had since 4.6.
 _TCP_INFO = struct.Struct("=24xI92xQ16xI")
 
@@ -336,75 +333,41 @@ def tcp_progress(connection: socket.socket) -> tuple[int, int, int] | None:
 
 def port_owner(port: int) -> str | None:
     """Return `process 4242 (name)` for the process that listens on `port`, or None when that cannot be seen."""
-    sockets = _listening_sockets(port)
-    if not sockets:
-        return None
-    for process in Path("/proc").iterdir():
-        if process.name.isdigit() and descriptor_of(int(process.name), *sockets):
-            return f"process {process.name} ({_read_report(process / 'comm').strip()})"
+    import psutil
+
+    with contextlib.suppress(OSError, psutil.Error):
+        for connection in psutil.net_connections("tcp"):
+            if connection.status == psutil.CONN_LISTEN and connection.laddr[1:] == (port,) and connection.pid:
+                return f"process {connection.pid} ({psutil.Process(connection.pid).name()})"
     return None
-
-
-def _listening_sockets(port: int) -> set[str]:
-    """Return links such as `socket:[123]` of the sockets that listen on `port`."""
-    links = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        for line in _read_report(Path(table)).splitlines()[1:]:
-            columns = line.split()  # 1: local address and port in hex, 3: state, 9: inode
-            if columns[3] == _LISTENING and int(columns[1].rpartition(":")[2], 16) == port:
-                links.add(f"socket:[{columns[9]}]")
-    return links
 
 
 # ---------------------------------------------------------------- processes and threads
 
 _MFD_CLOEXEC = 1
 _MACOS_OPEN_MAX = 10_240  # the most that setrlimit and poll always accept
-_MACOS_USAGE = struct.Struct("=16xQQ32xQQ16x")  # `rusage_info_v0`
 _THREAD_STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "stopped", "t": "traced"}
-
-
-class _MacosUsage(NamedTuple):
-    user_ticks: int
-    system_ticks: int
-    resident_size: int
-    footprint_size: int
-
-
-def _macos_usage(process_id: int) -> _MacosUsage:
-    usage = _call_for_bytes("proc_pid_rusage", process_id, 0, size=_MACOS_USAGE.size)
-    if usage is None:
-        raise ProcessLookupError(process_id)
-    return _MacosUsage(*_MACOS_USAGE.unpack(usage))
-
-
-@functools.cache
-def _macos_tick_ms() -> float:
-    """Return the unit of the kernel's times, which is a nanosecond only on Intel processors."""
-    timebase = _call_for_bytes("mach_timebase_info", size=8)
-    assert timebase is not None
-    numerator, denominator = struct.unpack("=II", timebase)
-    return float(numerator / denominator / 1e6)
 
 
 def cpu_time_ms(process_id: int) -> float:
     """Return the CPU time of a child that has not been waited for. Raises OSError when there is no such process."""
     if IS_LINUX:
+        # Each call of a script is charged by this. psutil counts in steps of 10 ms here, which is longer than most.
         return time.clock_gettime(~process_id << 3 | 2) * 1_000  # the id that clock_getcpuclockid would compute
-    if IS_MACOS:
-        usage = _macos_usage(process_id)
-        return (usage.user_ticks + usage.system_ticks) * _macos_tick_ms()
-    clock_id = _call_for_bytes("clock_getcpuclockid", process_id, size=4)
-    if clock_id is None:
-        raise ProcessLookupError(process_id)
-    return time.clock_gettime(int.from_bytes(clock_id, sys.byteorder, signed=True)) * 1_000
+    import psutil
+
+    try:
+        times = psutil.Process(process_id).cpu_times()
+    except psutil.Error:
+        raise ProcessLookupError(process_id) from None
+    return (times.user + times.system) * 1_000
 
 
 def is_runnable(process_id: int) -> bool:
     """Return whether the main thread of a process runs or waits for the CPU, also under a container's quota."""
     if IS_LINUX:
         return _read_report(Path(f"/proc/{process_id}/stat")).rpartition(") ")[2].startswith("R")
-    import subprocess
+    import subprocess  # On macOS, psutil has only the state of the process, which also runs while its threads sleep.
 
     try:
         state = subprocess.check_output(["/bin/ps", "-o", "state=", "-p", str(process_id)])
@@ -413,21 +376,22 @@ def is_runnable(process_id: int) -> bool:
     return state.strip().startswith(b"R")
 
 
-def process_memory(process: int | str = "self") -> tuple[int, int]:
+def process_memory(process_id: int | None = None) -> tuple[int, int]:
     """Return the resident bytes of a process, and those of them that no file backs. Both are 0 if they are unknown."""
-    if IS_MACOS:
-        with contextlib.suppress(OSError):
-            usage = _macos_usage(os.getpid() if process == "self" else int(process))
-            return usage.resident_size, usage.footprint_size
-    pages = _read_report(Path(f"/proc/{process}/statm")).split()
-    if not pages:
-        return 0, 0
-    resident_size, shared_size = (int(count) * resource.getpagesize() for count in pages[1:3])
-    return resident_size, resident_size - shared_size
+    import psutil
+
+    with contextlib.suppress(OSError, psutil.Error):
+        process = psutil.Process(process_id)
+        memory = process.memory_info()
+        return memory.rss, process.memory_full_info().uss if IS_MACOS else memory.rss - memory.shared
+    return 0, 0
 
 
 def count_descriptors() -> int:
-    """Return how many files and sockets this process has open, or raise OSError."""
+    """Return how many files and sockets this process has open, or raise OSError.
+
+    The budget of connections asks this on the event loop. psutil always lists them, which takes 4 ms for 10,000.
+    """
     if not IS_LINUX:
         return len(os.listdir("/dev/fd")) - 1  # The listing takes one itself.
     return os.stat("/proc/self/fd").st_size or len(os.listdir("/proc/self/fd"))  # the size, since Linux 6.2
@@ -468,7 +432,10 @@ def find_memory_file(process_id: int, name: str) -> Path | None:
 
 
 def describe_threads(process_id: int) -> Iterator[dict[str, Any]]:
-    """Describe the threads of a process. POSIX cannot list them, so its form knows only Python's own."""
+    """Describe the threads of a process. POSIX cannot list them, so its form knows only Python's own.
+
+    psutil has neither their names, nor their states, nor what they wait for.
+    """
     if not IS_LINUX:
         if process_id == os.getpid():
             unknown = {"State": "unknown", "CpuSeconds": 0.0, "WaitsIn": None}
@@ -546,11 +513,14 @@ def clock_error_ms() -> float | None:
     return float(_TIMEX.unpack(state.raw)[3] / 1_000)
 
 
-def machine_memory(root: Path = Path("/")) -> tuple[int, int] | None:
+def machine_memory() -> tuple[int, int] | None:
     """Return the machine's available and total memory in bytes, or None if the system does not report them."""
-    sizes = {line.partition(":")[0]: line.split()[1:2] for line in _read_report(root / "proc/meminfo").splitlines()}
-    sizes_bytes = [int(size) * 1_024 for name in ("MemAvailable", "MemTotal") for size in sizes.get(name, ())]
-    return (sizes_bytes[0], sizes_bytes[1]) if len(sizes_bytes) == 2 else None
+    import psutil
+
+    with contextlib.suppress(OSError):
+        memory = psutil.virtual_memory()
+        return memory.available, memory.total
+    return None
 
 
 def memory_limits(root: Path) -> Iterator[int]:
@@ -585,11 +555,13 @@ def _groups(root: Path, controller: str) -> Iterator[Path]:
             yield from (top / folder for folder in (group, *group.parents))
 
 
-def stolen_ticks(root: Path) -> tuple[int, int] | None:
+def stolen_seconds() -> tuple[float, float] | None:
     """Return the CPU time that the host gave to other machines and all CPU time, or None if they are unknown."""
-    with contextlib.suppress(ValueError, IndexError):
-        ticks = [int(word) for word in _read_report(root / "proc/stat").split()[1:9]]  # from user to steal
-        return ticks[7], sum(ticks)
+    import psutil
+
+    with contextlib.suppress(OSError, AttributeError):  # Only Linux reports it.
+        times = psutil.cpu_times()
+        return times.steal, sum(times) - times.guest - times.guest_nice  # These two are also part of others.
     return None
 
 

@@ -24,9 +24,9 @@ def processors(root: Path = Path("/")) -> int:
     return min(host.processor_limits(root))
 
 
-def private_bytes(process: int | str = "self") -> int:
+def private_bytes(process_id: int | None = None) -> int:
     """Return a process's resident memory that no file backs, and that cannot be reclaimed, or 0 if it is unknown."""
-    return host.process_memory(process)[1]
+    return host.process_memory(process_id)[1]
 
 
 def open_files_max() -> int:

@@ -84,7 +84,7 @@ class MachineWatch(Service):
     def _memory_problems(self) -> Iterator[Problem]:
         used_bytes = resources.private_bytes()
         limit_bytes = resources.memory_bytes_max(self._root)
-        available, total = machine_memory(self._root) or (1, 1)
+        available, total = machine_memory() or (1, 1)
         if used_bytes * 100 >= limit_bytes * limits.MEMORY_ALERT_PERCENT:
             text = f"memory is short: the process uses {format_size(used_bytes)} of {format_size(limit_bytes)}"
             yield Problem("memory", text, "Lower Memory.BudgetInMb, or give the process more memory.")

@@ -99,8 +99,8 @@ class PressureWatch(Service):
     def _read(self) -> dict[Sign, tuple[float, float]]:
         """Return the two counters, numerator and denominator, of each sign that the system provides."""
         counters: dict[Sign, tuple[float, float]] = {}
-        if ticks := host.stolen_ticks(self._root):
-            counters[STEAL] = ticks
+        if cpu_seconds := host.stolen_seconds():
+            counters[STEAL] = cpu_seconds
         if self._directory is None:
             return counters
         if writes := host.device_writes(self._directory, self._root):

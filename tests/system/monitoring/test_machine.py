@@ -62,13 +62,15 @@ def test_a_slow_disk_is_named(tmp_path, shim):
     assert not list((tmp_path / "slow-volume").iterdir())
 
 
-def test_the_doctor_knows_memory_from_a_disk(tmp_path):
+def test_the_doctor_knows_memory_from_a_disk(tmp_path, monkeypatch):
     output = command("doctor", "--data-dir=/dev/shm", "--seconds=0.1", code=7)
     assert "problem  file system: tmpfs" in output and "clock:" in output and "open files:" in output
-    mounts = tmp_path / "mounts"
+    monkeypatch.setattr("psutil.PROCFS_PATH", str(tmp_path))
+    mounts = tmp_path / "self/mounts"
+    mounts.parent.mkdir()
     mounts.write_text("a / ext4 rw 0 0\nb /my\\040data xfs rw 0 0\nc /my\\040data nfs4 rw,soft 0 0\nd /my zfs rw 0 0\n")
-    assert file_system(Path("/my data/x"), mounts) == ("nfs4", {"rw", "soft"})
-    assert file_system(Path("/my data2"), mounts)[0] == "ext4"
+    assert file_system(Path("/my data/x")) == ("nfs4", {"rw", "soft"})
+    assert file_system(Path("/my data2"))[0] == "ext4"
 
 
 def test_a_deadlocked_process_gives_its_stacks(tmp_path, dead_url):
