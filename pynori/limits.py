@@ -42,7 +42,6 @@ BULK_INSERT_COMMIT_COMMANDS: Final = 8_192  # a bulk insert commits after this m
 BULK_INSERT_COMMIT_SIZE_BYTES: Final = 16 * MIB  # or after this many bytes, whichever comes first
 HILO_TRIES_MAX: Final = 64  # tries to take a range of ids while others write its document
 UPDATE_TRIES_MAX: Final = 1_000  # tries of an embedded update while others write its document
-TRANSACTION_OUTSIDE_READS_MAX: Final = 1_000  # documents read without its session that a transaction on shards guards
 PRECEDENCE_MS_MAX: Final = 20_000  # for which a transaction has precedence, and for which a write waits for such ones
 PRECEDENCE_REPLICATED_MS_MAX: Final = 500  # that wait with several instances, unless the client names another
 TOMBSTONES_PER_PURGE: Final = 1_024  # tombstones of one transaction; other writes wait for it, some milliseconds

@@ -6,10 +6,6 @@ Each folder is one extension module. ARCHITECTURE.md says which of them may use 
 from pathlib import Path as _Path
 from typing import Any as _Any
 
-from pynori_core.released import keep_released_names as _keep_released_names
-
-_keep_released_names()
-
 
 def get_include() -> str:
     """The folder of pynori.h and of the headers that the .pxd files name: for include_dirs."""

@@ -28,7 +28,6 @@ from pynori.api.document import METADATA, Document, body_of, stored_members
 from pynori.api.names import folded
 from pynori.api.records import Answer, ReceivedDocument, Response, Stored, Written, read_answer
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
-from pynori.api.unpickling import reconnect
 from pynori.api.values import to_json
 from pynori.api.write_order import WriteOrder
 from pynori.documents.conflict_check import incomplete_for_conflict
@@ -70,7 +69,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     expected: str | None = None  # The expected change vector. "" means that the document must not exist.
     keeps_collection: bool = False  # The caller has named no collection, so a stored document keeps its own.
     is_generated: bool = False  # The id was generated for this put, so no other client has it.
-    only_collection: str | None = None  # A delete spares a document of another collection. Version 0.3.0 ignores this.
+    only_collection: str | None = None  # A delete spares a document of another collection.
 
 
 class Transaction:
@@ -230,9 +229,6 @@ class Operations(Protocol):
     def expire(self, ids: list[str]) -> ExpiryResult:
         """Delete those of up to EXPIRED_IDS_MAX documents that have expired by the database's clock."""
 
-    def can_move(self) -> bool:
-        """Return whether every writer of the database can move a document to another collection."""
-
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         """Check stored documents against a schema. The order and the result are those of the server's route."""
 
@@ -323,9 +319,6 @@ class Backend(ABC):
 
     def __init__(self, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the `timeout` with which the database was opened
-        self.guards_queries = False  # as the last stamp has shown (`query_guards.py`)
-        self.takes_reports = True  # until the database has refused one (`querying/reports.py`)
-        self.takes_filters = True  # until the database has refused one (`querying/lookups.py`)
         self.write_order = WriteOrder(timeout_ms)
         self._turns = _Turns()
 
@@ -417,14 +410,10 @@ class Backend(ABC):
             for question in questions
         ]
 
-    def loses_stamps(self) -> bool:
-        """After a response without a stamp, return whether the database guards queries, and so must have sent one."""
-        return False
-
     @abstractmethod
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
-        """Make the database hold a snapshot with the indexes that some queries need. Return its id, or "" if the
-        database cannot do that. Raises PreconditionFailed if another attempt may succeed.
+        """Make the database hold a snapshot with the indexes that some queries need. Return its id. Raises
+        PreconditionFailed if another attempt may succeed.
         """
 
     @abstractmethod
@@ -457,18 +446,13 @@ class Backend(ABC):
     def end_precedence(self, id: str) -> None: ...
 
     @property
-    def takes_edits(self) -> bool:
-        """Whether it is worth calling `edit`."""
+    def has_one_writer(self) -> bool:
+        """Whether one writer orders all writes of the database, as `edit` and `upsert` need."""
         return False
 
     def edit(self, edit: Edit) -> Edited | None:
         """Have the writer carry out an edit exactly once. Return None if it is declined, and nothing is written."""
         return None
-
-    @property
-    def takes_upserts(self) -> bool:
-        """Whether it is worth calling `upsert`."""
-        return self.takes_edits
 
     def upsert(self, request: UpsertRequest) -> Upserted | None:
         """Have the database carry out an upsert exactly once. Return None if it is declined, and nothing is written."""
@@ -665,6 +649,3 @@ def incremented(stored: Stored, amounts: Amounts) -> bytes:
         if abs(members[name]) == float("inf"):
             raise InvalidArgument(f"the sum in '{name}' must be finite, got {members[name]}")
     return body_of(members | {METADATA: metadata}, stored.collection)
-
-
-_reconnected = reconnect  # the name in the pickles of version 0.3.0

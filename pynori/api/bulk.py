@@ -256,11 +256,9 @@ class BulkPut:
     def _send(self, transaction: Transaction) -> None:
         """Write a transaction and note the ids of its rows. If an error leaves them stored, note their number."""
         database = self._documents.database
-        # The fast path has not read the other ids, so it cannot do without its checks.
-        write = database.write if isinstance(transaction, BulkTransaction) else database.write_if_free
         try:
             self._sent_count = len(transaction.commands)
-            self.ids += map(attrgetter("id"), write(transaction))
+            self.ids += map(attrgetter("id"), database.write(transaction))
             self._sent_count = 0
         except PynoriError as error:
             if is_refusal(error):

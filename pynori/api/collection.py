@@ -306,7 +306,7 @@ class Collection(Generic[T]):
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             command = Command(id, documents.body_for(value, members, id), expected)
             try:
-                return self._database.write_if_free(Transaction([command], {free_id: ""} if free_id else {}))[0].id
+                return self._database.write(Transaction([command], {free_id: ""} if free_id else {}))[0].id
             except ConcurrencyError as error:
                 if not (free_id and folded(error.document_id) == folded(free_id) and tries_left):
                     raise
@@ -398,7 +398,7 @@ class Collection(Generic[T]):
         key = self.documents.given_key(value, None)
         prefix = self.documents.prefix
         new_id = ""
-        if self._database.backend.takes_upserts and not running_transactions.get():
+        if self._database.backend.has_one_writer and not running_transactions.get():
             new_id = self._database.backend.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
                 return id

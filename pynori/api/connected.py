@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import atexit
 import os
-import warnings
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -18,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from pynori import limits
 from pynori.api.backend import Backend, BulkTransaction, Command, Load, Transaction
 from pynori.api.bindings import Bindings
 from pynori.api.document import is_due
@@ -50,10 +48,6 @@ if TYPE_CHECKING:
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
 EXPIRATION_CACHE_MS = 1_000  # for how long reads may still hide documents after expiration was disabled
 NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
-TOO_MANY_OUTSIDE_READS = (
-    "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
-    "further ones. Read through the session."
-)
 
 # The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
 running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
@@ -98,24 +92,15 @@ class Running:
         # The id of a document that the function has read, and then overwritten outside the transaction.
         self.overwritten_id = ""
         self.outside_ids: set[str] = set()  # The ids in `reads` that were first read by an outside read.
-        self._has_warned = False
 
     def note_outside(self, id: str, change_vector: str) -> None:
-        """Record an outside read, so that the commit checks it.
-
-        A database that cannot guard queries has a limit. Beyond it, warn once and record no more.
-        """
+        """Record an outside read, so that the commit checks it."""
         if (key := folded(id)) in self.reads:
             note_version(self.reads, key, change_vector)
             return
-        if not (change_vector or is_possible_id(key)):
-            return
-        if len(self.outside_ids) < limits.TRANSACTION_OUTSIDE_READS_MAX or self.queries.is_supported():
+        if change_vector or is_possible_id(key):
             self.reads[key] = change_vector
             self.outside_ids.add(key)
-        elif not self._has_warned:
-            self._has_warned = True
-            warnings.warn(TOO_MANY_OUTSIDE_READS, RuntimeWarning, stacklevel=1)
 
     def note_independent_write(self, ids: Sequence[str]) -> None:
         """Record that the function is about to write outside the transaction."""
@@ -319,19 +304,6 @@ class Connected(Locked):
         """Call `Backend.stage`, unless this program's checks may yet add guards to the transaction."""
         if not self._checks:
             self.backend.stage(transaction)
-
-    def write_if_free(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction whose only checks are that ids are free, such as the other ids of its short keys.
-
-        If the backend does not support checks, write it without them.
-        """
-        try:
-            return self.write(transaction)
-        except InvalidArgument:
-            if not transaction.checks:
-                raise
-        # The holder of the folder may have version 0.1.0, which knows no checks. Any other error occurs again.
-        return self.write(Transaction(transaction.commands))
 
     def put(self, command: Command) -> Written:
         stop_if_cancelled(begins_write=True)

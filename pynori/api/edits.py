@@ -38,7 +38,7 @@ _DECIMAL_DIGITS_MAX = 19  # of a result in the engine
 
 def are_possible(database: Connected) -> bool:
     """A running transaction has to hear of each write, in order to refuse it or to note it."""
-    return not running_transactions.get() and database.backend.takes_edits
+    return not running_transactions.get() and database.backend.has_one_writer
 
 
 def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:

@@ -20,7 +20,7 @@ from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import is_due
 from pynori.api.records import Stored
 from pynori.documents.wire import ExpiryResult
-from pynori.errors import ConcurrencyError, InvalidArgument, TimeoutExpired
+from pynori.errors import ConcurrencyError, TimeoutExpired
 from pynori.limits import EXPIRED_IDS_MAX
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.time.timestamps import parse_timestamp
@@ -52,12 +52,7 @@ def expire(backend: Backend, ids: Sequence[str]) -> ExpiryResult:
 
 
 def _expire_part(backend: Backend, ids: list[str]) -> ExpiryResult:
-    try:
-        return ExpiryResult(*backend.operations.expire(ids))
-    except InvalidArgument as error:
-        if "does not support 'expire'" not in error.message:  # from a folder's holder of version 0.3.0
-            raise
-        return ExpiryResult([], None)
+    return ExpiryResult(*backend.operations.expire(ids))
 
 
 def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
@@ -88,8 +83,5 @@ def _delete(backend: Backend, versions: Sequence[Stored]) -> None:
 
 
 def is_expiration_enabled(backend: Backend) -> bool:
-    try:
-        configuration = backend.operations.configuration("Expiration")
-    except InvalidArgument:  # The holder of the folder has version 0.1.0, which expires nothing.
-        return False
+    configuration = backend.operations.configuration("Expiration")
     return configuration is not None and not configuration.get("Disabled")

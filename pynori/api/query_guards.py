@@ -1,12 +1,7 @@
-"""Records the queries of one attempt of a transaction, for its commit to confirm (`queries/serializable.py`).
-
-The stamp of a response says whether the database can do that. Version 0.3.0 cannot, nor can shards beside it.
-There, a count or a sum has to guard the version of each document that it covers, and a new match goes unnoticed.
-"""
+"""Records the queries of one attempt of a transaction, for its commit to confirm (`queries/serializable.py`)."""
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -21,7 +16,6 @@ from pynori.api.records import Response
 from pynori.api.results import Answer, Results, read_answer
 from pynori.documents.guards import (
     ANY_CHANGE,
-    GUARDABLE,
     SCRIPT_FAILS,
     Guards,
     QueryGuard,
@@ -29,10 +23,9 @@ from pynori.documents.guards import (
     versions_digest,
 )
 from pynori.documents.wire import STAMP_FIELD
-from pynori.errors import GuardsNotSupported, JavaScriptError
+from pynori.errors import JavaScriptError, OperationFailed
 from pynori.runtime.threadsafe.locking import Locked
 
-STAMP_IS_LOST: Final = f"transactions are not serializable, because a proxy drops the header {STAMP_FIELD}"
 ALL_DOCUMENTS: Final = "@all_docs"
 
 
@@ -54,7 +47,6 @@ class QueryGuards(Locked):
         self._guards: dict[tuple[str, str, int | None], QueryGuard] = {}  # by query and result
         self._with_used_total: set[str] = set()
         self._is_relied_on = False  # Some read has left out the versions of its documents.
-        self._has_unguarded_query = False
         self._versions: dict[str, str] = {}  # those for which the commit's batch has no room
 
     def __bool__(self) -> bool:
@@ -71,33 +63,12 @@ class QueryGuards(Locked):
         with self._lock:
             return list(self._versions)
 
-    # ---- what the database supports
-
-    def note_stamp(self, stamp: str) -> bool:
-        """Learn from the stamp of a response whether the database guards queries, and return that."""
-        if not stamp and self._backend.loses_stamps():
-            warnings.warn(STAMP_IS_LOST, RuntimeWarning, stacklevel=1)
-        is_guardable = GUARDABLE in stamp
-        self._backend.guards_queries = is_guardable
-        with self._lock:
-            self._has_unguarded_query |= not is_guardable
-        return is_guardable
-
-    def is_supported(self) -> bool:
-        """Return whether the database guards queries. This may take a request."""
-        if self._has_unguarded_query:
-            return False
-        if self._backend.guards_queries:
-            return True
-        _, stamp = self._backend.ask_stamped(self._count_query(ALL_DOCUMENTS), True)
-        return self.note_stamp(stamp)
-
     def replace_versions(self) -> bool:
         """Return whether a count or a sum may do without guarding the version of each document.
 
         With `cluster_wide` it may not, because the cluster checks versions for all nodes, and queries on only one.
         """
-        if self.options.cluster_wide or not self.is_supported():
+        if self.options.cluster_wide:
             return False
         with self._lock:
             self._is_relied_on = True
@@ -110,11 +81,11 @@ class QueryGuards(Locked):
         try:
             stamped = self._backend.ask_all_stamped(questions)
         except JavaScriptError:  # A document may be the cause. After the error of several, a session asks singly.
-            if len(questions) == 1 and isinstance(questions[0], Query) and self.is_supported():
+            if len(questions) == 1 and isinstance(questions[0], Query):
                 self.add([QueryGuard(questions[0].body.decode(), "", SCRIPT_FAILS)])
             raise
         for question, (response, stamp) in zip(questions, stamped, strict=True):
-            if isinstance(question, Query) and self.note_stamp(stamp):
+            if isinstance(question, Query):
                 self.add([guard_of(question, response, stamp)])
         return [response for response, _ in stamped]
 
@@ -136,8 +107,9 @@ class QueryGuards(Locked):
         """Let the commit fail after any later change of a collection or, for None, of the database."""
         query = self._count_query(collection or ALL_DOCUMENTS)
         _, stamp = self._backend.ask_stamped(query, True)
-        if self.note_stamp(stamp):
-            self.add([QueryGuard(query.body.decode(), stamp, ANY_CHANGE)])
+        if not stamp:
+            raise OperationFailed(f"a scan in a transaction needs the header {STAMP_FIELD}, which a proxy drops")
+        self.add([QueryGuard(query.body.decode(), stamp, ANY_CHANGE)])
 
     def _count_query(self, collection: str) -> Query:
         return queries.unchecked_request(f"from {quoted(collection)}", {}, self.options, 0, 0)
@@ -150,13 +122,8 @@ class QueryGuards(Locked):
             self._versions.update(versions)
 
     def for_commit(self) -> Guards:
-        """Return the guards of the commit.
-
-        Raises ConcurrencyError if the database has stopped guarding queries during the attempt.
-        """
+        """Return the guards of the commit."""
         with self._lock:
-            if self._is_relied_on and self._has_unguarded_query:
-                raise GuardsNotSupported
             guards = [
                 guard if guard.query in self._with_used_total else msgspec.structs.replace(guard, total=None)
                 for guard in self._guards.values()

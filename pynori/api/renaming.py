@@ -52,7 +52,6 @@ from pynori.errors import (
     DuplicateValue,
     InvalidArgument,
     LimitExceeded,
-    OperationFailed,
 )
 
 _COMPRESSION: Final = "DocumentsCompression"
@@ -140,8 +139,6 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
         raise InvalidArgument(f"the new name must differ from '{documents.name}' by more than case, got '{new_name}'")
     if documents.database.backend.is_cluster_wide:
         raise InvalidArgument("rename() cannot use cluster-wide writes. Open the database without cluster_wide.")
-    if not documents.database.backend.operations.can_move():
-        raise OperationFailed("rename() needs version 0.4.0 on all nodes, or in the program that holds the folder")
     for name, record in _migrations_of(documents.database, documents.name).items():
         if record.get("Runner"):
             raise InvalidArgument(f"the migration '{name}' is running, or its program was killed. Finish it first.")

@@ -293,20 +293,17 @@ class Session:
     def _make_room_for_writes(self, outside_ids: set[str]) -> None:
         """If the commit would have too many commands, take the checks of documents out of its batch.
 
-        They become one guard if the database can check that. Only a batch is checked for a whole cluster or by 0.3.0,
-        so there the session's own reads stay in it, and only the `outside_ids` are taken out.
+        They become one guard. Only a batch is checked for a whole cluster, so there the session's own reads stay in it,
+        and only the `outside_ids` are taken out.
         """
         guards = self._query_guards
         assert guards is not None
         write_count_max = len(self._tracked) + len(self._deleted) + len(self._deferred.targets)
         if len(self._first_read) + write_count_max + _ADDED_COMMANDS_MAX <= limits.BATCH_COMMANDS_MAX:
             return
-        is_supported = guards.is_supported()
-        takes_all = is_supported and not guards.options.cluster_wide
+        takes_all = not guards.options.cluster_wide
         keys = list(self._first_read if takes_all else (outside_ids & self._first_read.keys()) - self._known.keys())
-        versions = {key: self._first_read.pop(key) for key in keys}
-        if is_supported:
-            guards.take_over(versions)
+        guards.take_over({key: self._first_read.pop(key) for key in keys})
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         """Return the session's object for the first of these ids that has one, or None."""

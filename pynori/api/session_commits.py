@@ -15,7 +15,7 @@ from pynori.api.query_guards import QueryGuards, guard_of
 from pynori.api.records import Written, metadata_of
 from pynori.api.results import read_answer
 from pynori.documents.guards import ANY_CHANGE, SCRIPT_FAILS, Guards, QueryGuard, versions_digest
-from pynori.errors import ConcurrencyError, Forbidden, GuardsNotSupported
+from pynori.errors import ConcurrencyError, Forbidden
 
 _VERSIONS_QUERY = "from @all_docs where id() in ($ids) select id()"
 
@@ -34,9 +34,7 @@ class SessionCommits:
             results = self._write(self._transaction_of(commands, versions))
             self.precedence.id = ""
             return results
-        except ConcurrencyError as conflict:
-            if isinstance(conflict, GuardsNotSupported):
-                self._database.backend.guards_queries = False
+        except ConcurrencyError:
             self._note_loss(commands, versions)
             raise
         finally:

@@ -1,7 +1,7 @@
 """Compares the unique values of documents outside the writer, for reservations, upserts and lists of duplicates.
 
 Values are equal here exactly if they are in `ext/pynori_core/writer/unique_values.pyx`, which a test checks. The key of
-a reservation is a hash of a `Value`, so its form must stay that of version 0.3.0.
+a reservation is a hash of a `Value`, and reservations are stored, so its form must never change.
 """
 
 from __future__ import annotations

@@ -15,10 +15,8 @@ from pynori.errors import DatabaseClosed, PynoriError
 _unpickled: dict[tuple[str, bool], Any] = {}  # each a `Connected`, by its location and whether it is read-only
 
 
-def reconnect(
-    location: str, options: Options, unique: Sequence[UniqueRule | tuple[str, Sequence[str]]], id: str = ""
-) -> Any:
-    """Return a `Connected` that will declare some rules. Version 0.3.0 gives each as a collection and its fields.
+def reconnect(location: str, options: Options, unique: Sequence[UniqueRule], id: str = "") -> Any:
+    """Return a `Connected` that will declare some rules.
 
     With an `id`, the location must still have that database.
     """
@@ -28,7 +26,7 @@ def reconnect(
         known = _unpickled[location, options.read_only] = pynori.open(location, **keywords).connected
     if id and known.backend.database_id() != id:
         raise DatabaseClosed(f"{location} now contains a different database. Open it again.")
-    known.note_unique([_plain_rule(*rule) if isinstance(rule, tuple) else rule for rule in unique])
+    known.note_unique(unique)
     return known
 
 
@@ -37,7 +35,3 @@ def _is_open_at(connected: Any, location: str) -> bool:
         return bool(connected.is_open and connected.backend.current_location() == location)
     except PynoriError:
         return False
-
-
-def _plain_rule(collection: str, fields: Sequence[str]) -> UniqueRule:
-    return UniqueRule(collection, tuple((field,) for field in fields))

@@ -17,6 +17,7 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
+from pynori.errors import BackupIsRunning
 from pynori.letters import to_lower
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.durations import timespan_text
@@ -192,7 +193,7 @@ def _start_when_idle(client: HttpClient, path: str) -> Any:
         try:
             return client.call("POST", path)
         except RequestFailed as refusal:
-            if "is already running" not in str(refusal):
+            if refusal.code != BackupIsRunning.code:
                 raise
             if not has_announced_wait:
                 say(f"Waiting, because {refusal}")

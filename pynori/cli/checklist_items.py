@@ -283,7 +283,7 @@ def _backups(evidence: Evidence) -> Result:
         describe_group(database["Name"], "database"): database["Backup"] for database in evidence.facts["Databases"]
     }
     if (shards := evidence.facts["Shards"]) is not None:
-        is_failing = any(node.get("SnapshotsFail") for node in evidence.nodes)  # an older node does not tell
+        is_failing = any(node.get("SnapshotsFail") for node in evidence.nodes)
         states["the key-value service"] = "failing" if is_failing else shards["Backup"]
     if not states:
         return UNKNOWN, "the cluster has no data yet"

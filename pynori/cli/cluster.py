@@ -36,7 +36,7 @@ def status(url: str) -> None:
     """Show the leader, the quorum, and which nodes the node at --url reaches."""
     with server_at(url) as client:
         view = client.get_json("/cluster/topology?votes=true")
-    abstaining = view.get("CannotVote", ())  # an older server does not tell
+    abstaining = view.get("CannotVote", ())  # RavenDB does not tell.
     topology, reached = view["Topology"], view["Status"]
     leader = name_of(view["Leader"] or "-")
     show(f"node {name_of(view['NodeTag'])}, {view['CurrentState']} of term {view['CurrentTerm']}; leader {leader}")
@@ -90,7 +90,7 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
             show_dry_run(f"remove node {tag} from the cluster{groups}", preview["Losses"])
             return
         losses: list[str] = []
-        with suppress(RequestFailed):  # the removal itself says why it is refused, and an older server has no preview
+        with suppress(RequestFailed):  # the removal itself says why it is refused
             losses = client.get_json(preview_path)["Losses"]
         if force and losses and is_at_terminal() and not yes:
             confirm("\n".join(f"This gives up {loss}." for loss in losses), name_of(tag))

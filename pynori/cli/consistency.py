@@ -11,9 +11,8 @@ from pynori.cli.columns import table
 from pynori.cli.nodes import name_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import HttpClient, RequestFailed, with_query
+from pynori.client.http import HttpClient, with_query
 from pynori.cluster.model.strong import STRONG
-from pynori.errors import RouteNotFound
 from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.scheduling import threads
@@ -47,7 +46,6 @@ def command(url: str, name: str, mode: str | None, no_wait: bool, timeout: int |
     """
     path = with_query(PATH, name=name)
     with server_at(url) as client:
-        require_support(client)
         if mode:
             client.request("POST", with_query(PATH, name=name, mode=mode))
         status = _wait_for(client, path, mode.capitalize(), timeout) if mode and not no_wait else client.get_json(path)
@@ -106,15 +104,6 @@ def _describe_members(status: Status) -> list[str]:
         for member in status["Members"]
     )
     return lines + table(("node", "state", "last commit", "lag"), rows)
-
-
-def require_support(client: HttpClient) -> None:
-    """End the program if the node is so old that it would store the setting and ignore it."""
-    try:
-        client.get_json(PATH)
-    except RequestFailed as error:
-        if error.wire_name == RouteNotFound.wire_name:
-            end(exit_codes.FAILED, "a strong database needs version 0.4.0 or later on every node. Upgrade this one.")
 
 
 def say_choice(client: HttpClient, name: str) -> None:

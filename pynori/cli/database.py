@@ -110,8 +110,6 @@ def create(
     if mode:
         record["Settings"] = {strong.SETTING: mode.capitalize()}
     with server_at(url) as client:
-        if mode == "strong":
-            consistency.require_support(client)
         if (key := given_key("--key-file")) is not None:
             if not client.is_secure:
                 raise click.UsageError("--key-file needs an https address")
@@ -324,7 +322,7 @@ def _remaining_problems(name: str, report: dict[str, Any], has_repaired: bool) -
     lines = []
     if differences := report["Differences"]:
         lines.append(f"{len(differences):,} items differ")
-        is_strong = report.get("IsStrong")  # Servers before 0.4.0 do not send it.
+        is_strong = report["IsStrong"]
         lines += _advice_for_strong(name, report) if is_strong else _advice_for_eventual(report, has_repaired)
     if report["IsPartial"]:
         lines.append("more items may differ than one run examines. Run it again after a repair.")

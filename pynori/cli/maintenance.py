@@ -376,6 +376,11 @@ def _show_moves(moves: list[dict[str, Any]]) -> None:
         show(f"{describe_group(move['Database']):24} {source} to {name_of(move['To'])}")
 
 
+def _detail_of(status: dict[str, Any]) -> str:
+    """Return the exact status of an instance. `LastStatus` has only the values that RavenDB's clients know."""
+    return str(status.get("Detail", status["LastStatus"]))
+
+
 def groups_of(client: HttpClient) -> dict[str, Any]:
     """The nodes of each database, by its name."""
     return {
@@ -423,11 +428,11 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
     moved_ms = clock.monotonic_ms()
     while True:
         waiting = [
-            (name, f"node {tag}: {status['LastError'] or 'it is being copied'}", status["LastStatus"] in _STALLED)
+            (name, f"node {tag}: {status['LastError'] or 'it is being copied'}", _detail_of(status) in _STALLED)
             for name, nodes in groups_of(client).items()
             for tag, status in nodes["Status"].items()
             if is_awaited(name)
-            and (status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))
+            and (_detail_of(status) == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))
         ]
         news = {f"{describe_group(name)} on {text}" for name, text, _ in waiting} - already_shown
         for line in sorted(news):

@@ -16,7 +16,6 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
-from pynori.errors import RouteNotFound
 from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
@@ -210,11 +209,9 @@ def _reshard(
     given = {key: value for key, value in parameters.items() if value is not None}
     query = urlencode({"name": name, **given, "node": nodes}, doseq=True)
     with server_at(url, PLAN_WAIT_MS) as client:
-        if dry_run or nodes:  # a server of version 0.3.0 has no preview, and would ignore the nodes
-            plan = _fetch_plan(client, action, query)
-            if dry_run:
-                _show_plan(plan)
-                return
+        if dry_run:
+            _show_plan(client.get_json(f"/admin/resharding/{action}/preview?{query}"))
+            return
         started = client.call("POST", f"/admin/resharding/{action}?{query}&bytesPerSecond={_bytes(rate)}")
         if no_wait:
             say(f"the resharding has begun. To follow it, run: {format_command('database shard status', name)}")
@@ -227,16 +224,6 @@ def _reshard(
     if state["Status"] != "Completed":
         end(exit_codes.FAILED, state["Result"]["Message"])
     say(state["Result"]["Message"])
-
-
-def _fetch_plan(client: HttpClient, action: str, query: str) -> Any:
-    try:
-        return client.get_json(f"/admin/resharding/{action}/preview?{query}")
-    except RequestFailed as error:
-        if error.wire_name == RouteNotFound.wire_name:
-            advice = f"Upgrade the node at {client.url}, or give the --url of an upgraded one."
-            end(exit_codes.FAILED, f"--dry-run and --node need version 0.4.0 or later. {advice}")
-        raise
 
 
 def _show_plan(plan: dict[str, Any]) -> None:

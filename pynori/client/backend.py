@@ -29,7 +29,6 @@ from pynori.api.options import Keywords, Options
 from pynori.api.read_only import ReadOnlyBackend
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.results import read_answer, received
-from pynori.api.shield import Shield
 from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
 from pynori.client.cache import Cache
@@ -37,7 +36,7 @@ from pynori.client.discovery import read_addresses
 from pynori.client.edits import ServerEdits
 from pynori.client.http import database_path, escape, with_query
 from pynori.client.ids import HILO, ServerIds
-from pynori.client.node import Call, NoAnswer, Reply
+from pynori.client.node import Call, NoAnswer, OtherProtocol, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
 from pynori.client.sharding import first_context_id
@@ -57,14 +56,12 @@ from pynori.documents.wire import (
 from pynori.errors import (
     ConcurrencyError,
     Forbidden,
-    GuardsNotSupported,
     InvalidArgument,
+    NoEmbeddingModel,
     NotSupportedInSharding,
     OperationFailed,
-    PreconditionFailed,
     PynoriError,
     RouteNotFound,
-    UnknownCommand,
 )
 from pynori.letters import to_lower
 from pynori.runtime.net.address import UPGRADE, Address, is_secure
@@ -113,7 +110,6 @@ class ServerBackend(Backend):
         self._edits = ServerEdits(self.router, self.name)
         self._stager = Stager(self.router, self.name)
         self._unique = UniqueWrites(self.router, self)
-        self._loses_stamps: bool | None = None  # None until a stamp has been missing
         self._ids = ServerIds(self.router, self.name)
         self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
 
@@ -147,6 +143,8 @@ class ServerBackend(Backend):
         try:
             reply = self.router.exchange(node, Call("GET", database_path(self.name, "/info/tcp")), {})
         except NoAnswer as error:
+            if isinstance(error, OtherProtocol) and len(nodes) == 1:
+                raise error.mismatch from None
             raise ConnectionError(str(error)) from error
         if reply.status != 200:
             raise reply.error()
@@ -156,10 +154,7 @@ class ServerBackend(Backend):
         return node.dial(address.host, address.port, timeout_ms)
 
     def is_encrypted(self) -> bool:
-        """Return whether the database is encrypted.
-
-        Only a secured server encrypts, although a server of the first release may claim otherwise.
-        """
+        """Return whether the database is encrypted, which only a secured server can do."""
         call = Call("GET", with_query("/databases", name=self.name))
         return is_secure(self.server_url()) and bool(self.router.send(call)[0].json()["IsEncrypted"])
 
@@ -216,7 +211,7 @@ class ServerBackend(Backend):
 
     def _explain_embed(self, error: PynoriError) -> None:
         """Reword the error of a server without an embedding model, if the program has passed a model of its own."""
-        if self._options.embed is not None and "--embedding-url" in str(error):
+        if self._options.embed is not None and isinstance(error, NoEmbeddingModel):
             error.args = (NOT_OWN_EMBED,)
 
     def _confirming_for(self, is_latest: bool) -> dict[str, str] | None:
@@ -244,29 +239,16 @@ class ServerBackend(Backend):
         replies = _inner_replies(response)
         return [(_body_of(reply), reply.fields.get(STAMP_FIELD.lower(), "")) for reply in replies]
 
-    def loses_stamps(self) -> bool:
-        if self._loses_stamps is None:
-            self._loses_stamps = False
-            with suppress(PynoriError):
-                self._loses_stamps = self._send("DELETE", "/bulk_docs/precedence", id="none").status == 204
-        return self._loses_stamps
-
     # The next three requests are never balanced, so they reach the same node unless it fails.
 
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
         body = msgspec.json.encode({"Queries": [msgspec.Raw(query.body) for query in queries]})
         call = Call("POST", database_path(self.name, "/queries/snapshots"), body, self._options.timeout_ms)
-        try:
-            return str(self.router.send(call, fields=self._confirming_for(is_latest))[0].json()["Id"])
-        except (RouteNotFound, NotSupportedInSharding):
-            return ""
+        return str(self.router.send(call, fields=self._confirming_for(is_latest))[0].json()["Id"])
 
     def ask_held(self, moment_id: str, query: Query) -> bytes:
         path = database_path(self.name, "/queries/snapshots/query", {"id": moment_id})
-        try:
-            return _body_of(self.router.send(Call("POST", path, query.body, self._options.timeout_ms))[0])
-        except (RouteNotFound, NotSupportedInSharding) as error:
-            raise PreconditionFailed("the node that responds now holds no snapshots") from error
+        return _body_of(self.router.send(Call("POST", path, query.body, self._options.timeout_ms))[0])
 
     def release_moment(self, moment_id: str) -> None:
         self._send("POST", "/queries/snapshots/release", id=moment_id)
@@ -336,7 +318,7 @@ class ServerBackend(Backend):
         query = {**start, "collection": collection, "waitMs": wait_ms}
         call = Call("GET", database_path(self.name, "/changes/page", query), more_ms=wait_ms)
         is_too_long = len(f"GET {call.path} HTTP/1.1\r\n") >= limits.REQUEST_LINE_SIZE_BYTES_MAX
-        if is_too_long:  # servers before 0.3.0 have only GET
+        if is_too_long:
             path = database_path(self.name, "/changes/page", {"collection": collection, "waitMs": wait_ms})
             call = Call("POST", path, msgspec.json.encode({"Position": position}), wait_ms)
         reply, _ = self.router.send(call)
@@ -356,7 +338,7 @@ class ServerBackend(Backend):
             transaction.staged = self._stager.stage(transaction)
 
     @property
-    def takes_edits(self) -> bool:
+    def has_one_writer(self) -> bool:
         return self._edits.are_possible
 
     def edit(self, edit: Edit) -> Edited | None:
@@ -365,10 +347,6 @@ class ServerBackend(Backend):
             return self._edits.send(edit)
         finally:
             self._cache.note_change()
-
-    @property
-    def takes_upserts(self) -> bool:
-        return self._edits.are_upserts_possible
 
     def upsert(self, request: UpsertRequest) -> Upserted | None:
         self.router.check_open()
@@ -383,8 +361,6 @@ class ServerBackend(Backend):
 
     def coordinated(self) -> Backend:
         if self.router.is_strong or len(self.router.nodes) == 1:
-            return self
-        if not self.operations.can_move():  # A node has version 0.3.0, whose consensus overlooks ordinary writes.
             return self
         view = copy(self)
         view._options = msgspec.structs.replace(self._options, cluster_wide=True)
@@ -420,10 +396,10 @@ class ServerBackend(Backend):
                 results = writes.write(self.router, self.name, commands, checks, marks, bulk=body)
             else:
                 results = writes.write(self.router, self.name, commands, checks, marks, guards)
-        except (UnknownCommand, NotSupportedInSharding) as error:
+        except NotSupportedInSharding as error:
             if guards is None:
                 raise
-            raise GuardsNotSupported from error
+            raise ConcurrencyError(error.message) from error  # The next attempt reads from the new shards.
         except ConcurrencyError as error:
             if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
                 self._ids.forget(error.document_id)
@@ -435,25 +411,20 @@ class ServerBackend(Backend):
     def _write_cluster_wide(
         self, given: Sequence[Command], checks: dict[str, str], marks: str, guards: Guards | None
     ) -> list[ReceivedResult]:
-        """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `old_servers`."""
+        """Write by consensus."""
         if self.router.is_strong:  # Its members agree on every commit.
             with suppress(writes.NotStrong):
                 return writes.write(self.router, self.name, given, checks, marks, guards, needs_strong=True)
         from pynori.client import cluster_wide
 
         commands = list(map(self._with_numbered_id, given))
-        if (results := cluster_wide.write(self.router, self.name, commands, checks, marks, guards)) is not None:
-            return results
-        from pynori.client import old_servers
-
-        write = partial(old_servers.write_cluster_wide, self.router, self.name, commands, checks, marks, guards)
-        return Shield(self.write_order).run(write)
+        return cluster_wide.write(self.router, self.name, commands, checks, marks, guards)
 
     def take_precedence(self, request: PrecedenceRequest) -> str:
         path = database_path(self.name, "/bulk_docs/precedence")
         try:
             reply, _ = self.router.send(Call("POST", path, msgspec.json.encode(request), request.wait_ms))
-        except (RouteNotFound, NotSupportedInSharding, Forbidden):
+        except Forbidden:
             return ""
         self._cache.note_change()  # The attempt must not begin with a document from before the wait.
         return str(reply.json()["Id"]) if reply.status == 200 else ""

@@ -21,9 +21,9 @@ from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
 from pynori.client.writes import await_replicas, check_commands, first_id, patience_ms, shape_of
 from pynori.documents.guards import Guards
-from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, PATIENCE_KEY, SETTLE_KEY, UNIQUE_KEY
+from pynori.documents.wire import CHECKED_MODE, PATIENCE_KEY, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
-    BadRequest,
+    DeletedDuringWrite,
     NodesNotReachable,
     OutcomeNotKnown,
     PynoriError,
@@ -61,8 +61,8 @@ def write(
     checks: Mapping[str, str],
     unique: str,
     guards: Guards | None = None,
-) -> list[ReceivedResult] | None:
-    """Commit the commands by consensus and return their results, or None if a node is older than version 0.4.0.
+) -> list[ReceivedResult]:
+    """Commit the commands by consensus and return their results.
 
     The arguments and errors are those of `writes.write`. Without commands, the cluster only confirms the checks.
     """
@@ -70,12 +70,7 @@ def write(
     shapes = list(map(shape_of, commands))
     body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes, "TransactionMode": CHECKED_MODE})
     batch = _Batch(router, database, body, first_id(shapes, checks))
-    try:
-        reply, node = batch.send_once(unique) if commands else router.send(batch.call({}))
-    except BadRequest as error:
-        if _refuses_mode(error):
-            return None
-        raise
+    reply, node = batch.send_once(unique) if commands else router.send(batch.call({}))
     results = list(map(_result, commands, msgspec.json.decode(reply.body, type=_Response).results))
     router.note_written(node, (result.change_vector for result in results))
     if commands:
@@ -90,11 +85,6 @@ def await_replica_count(router: Router, database: str, node: Node) -> None:
     """
     if router.options.wait_for_replicas != "majority":
         await_replicas(router, database, node)
-
-
-def _refuses_mode(error: PynoriError) -> bool:
-    """Return whether an error says that the cluster does not accept batches in CHECKED_MODE."""
-    return isinstance(error, BadRequest) and f"'{CHECKED_MODE}'" in str(error)
 
 
 class _Batch:
@@ -124,10 +114,10 @@ class _Batch:
             try:
                 try:
                     return self._router.send(self.call(query), is_once=True)
+                except DeletedDuringWrite:
+                    raise
                 except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
                     reason = str(error)
-                    if DELETED_MEANWHILE in reason:
-                        raise
                 if (response := self._settle(request_id, reason)) is not None:
                     return response
             except PynoriError:
@@ -150,9 +140,7 @@ class _Batch:
             except TimeoutExpired:
                 raise
             except PynoriError as error:
-                if _refuses_mode(error) and LEVELS_UNKNOWN not in str(error):
-                    raise  # the cluster has refused the attempt too
-                is_deleted = DELETED_MEANWHILE in str(error)
+                is_deleted = isinstance(error, DeletedDuringWrite)
                 if is_deleted or _now_ms() >= deadline_ms or router.closes_within(limits.NODE_PROBE_MS):
                     raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 

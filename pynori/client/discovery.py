@@ -23,7 +23,7 @@ import msgspec
 from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
-from pynori.client.node import Call, NoAnswer, Node
+from pynori.client.node import Call, NoAnswer, Node, OtherProtocol
 from pynori.client.sharding import ListedShard
 from pynori.errors import (
     CODE_FIELD,
@@ -32,6 +32,7 @@ from pynori.errors import (
     Forbidden,
     InvalidArgument,
     NodesNotReachable,
+    ProtocolMismatch,
     TooManyFailures,
     Unauthenticated,
     WrongKey,
@@ -58,7 +59,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     consistency: str = ""
     has_strong_shards: bool = False
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
-    cluster_id: str = ""  # A node of version 0.3.0 does not tell it.
+    cluster_id: str = ""
 
     @property
     def is_strong(self) -> bool:
@@ -108,7 +109,8 @@ class Discovery:
         Each node gets only a short time at first, so that a frozen one does not hold up the others. If none responds
         and some were slow, a second round waits longer.
 
-        Raises DatabaseDoesNotExist, Forbidden, or NodesNotReachable, which names each address with its reason.
+        Raises DatabaseDoesNotExist, Forbidden, ProtocolMismatch, or NodesNotReachable, which names each address with
+        its reason.
         """
         self._slow_addresses = []
         try:
@@ -123,6 +125,7 @@ class Discovery:
         is set.
         """
         reasons: list[str] = []
+        mismatch: ProtocolMismatch | None = None
         lacking: Node | None = None  # the first given node that responds, but does not have the database
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
@@ -130,6 +133,8 @@ class Discovery:
             node = Node(address, self.tls, "" if address in self._given else self._cached_cluster_id())
             try:
                 return self._ask_first(node, timeout_ms)
+            except OtherProtocol as error:
+                mismatch = mismatch or error.mismatch
             except NoAnswer as error:
                 if error.is_pending:
                     self._slow_addresses.append(address)
@@ -138,6 +143,8 @@ class Discovery:
                 reasons.append(f"{address} does not know the database")
                 if lacking is None and address in self._given:
                     lacking = node
+        if mismatch is not None:  # That server may have the database, so none is created elsewhere.
+            raise mismatch
         if lacking is not None:
             if not self._options.create or self._options.read_only:
                 raise DatabaseDoesNotExist(self._name)

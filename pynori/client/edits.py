@@ -27,8 +27,7 @@ class ServerEdits:
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._database = database
-        self._are_refused = False  # by shards, and by a server of version 0.3.0
-        self._are_upserts_refused = False
+        self._are_refused = False  # by a proxy, or by shards that this client did not know of
 
     @property
     def are_possible(self) -> bool:
@@ -60,10 +59,6 @@ class ServerEdits:
         written = ReceivedResult("PUT", new.id, new.change_vector, new.collection, new.last_modified, new.flags)
         return Edited(response.match_count, written, new.json)
 
-    @property
-    def are_upserts_possible(self) -> bool:
-        return self.are_possible and not self._are_upserts_refused
-
     def send_upsert(self, request: UpsertRequest) -> Upserted | None:
         """Implement `Backend.upsert`."""
         body = msgspec.json.encode(request)
@@ -74,7 +69,7 @@ class ServerEdits:
         except writes.NotStrong:
             return None
         except (RouteNotFound, NotSupportedInSharding):
-            self._are_upserts_refused = True
+            self._are_refused = True
             return None
         return upserted if upserted.id else None
 

@@ -1,7 +1,8 @@
 """A small blocking HTTP client of one server, and helpers that build the paths of requests.
 
 The client keeps one connection open, and does not fail over. For an error response, it raises RequestFailed with the
-server's message.
+server's message. The server may be RavenDB. If it is Pynori with another protocol number, every request fails in the
+same way, and changes nothing.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from urllib.parse import quote, quote_plus
 import msgspec
 
 from pynori import limits
+from pynori.client.hello import BUILD_PATH, check_build, check_response, is_of_server
 from pynori.documents.wire import LITERAL_IDS_FIELD
+from pynori.errors import CODE_FIELD, ProtocolMismatch
+from pynori.protocol.fields import HELLO, HELLO_FIELD
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
@@ -32,10 +36,15 @@ class ServerNotReachable(Exception):
 
 
 class RequestFailed(Exception):
-    """The server has answered with an error. `wire_name` is the error's .NET type name, or ""."""
+    """The server has responded with an error. `wire_name` is its .NET type name, and `code` that of its class in
+    `pynori.errors`. Either is "" if the server has not told it.
+    """
 
-    def __init__(self, status: int, wire_name: str, message: str, body: dict[str, Any] | None = None) -> None:
+    def __init__(
+        self, status: int, wire_name: str, message: str, body: dict[str, Any] | None = None, code: str = ""
+    ) -> None:
         super().__init__(message)
+        self.code = code
         self.body = body or {}
         self.status = status
         self.wire_name = wire_name
@@ -54,6 +63,7 @@ class HttpClient:
         self.tls = tls  # for an https address
         self._timeout_ms = timeout_ms
         self._connection: Connection | None = None
+        self._is_accepted = False  # The server of this connection is known to be RavenDB, or to have our protocol.
 
     def __enter__(self) -> HttpClient:
         return self
@@ -100,7 +110,7 @@ class HttpClient:
     def had_end_mark(self) -> bool:
         """Whether the last response had an end mark, which shows that its body is complete.
 
-        RavenDB sends none, and neither does Pynori before 0.4.0.
+        RavenDB sends none.
         """
         return self._connection is not None and bool(self._connection.end_mark)
 
@@ -115,22 +125,54 @@ class HttpClient:
         """Send a request, and return the connection, from which the body of the successful response is still to be
         read.
         """
+        if self._connection is None or not self._connection.is_reusable:
+            self._is_accepted = False
+        try:
+            if method != "GET" and not self._is_accepted:  # A server without a protocol number would carry it out.
+                self._check_build()
+            connection, fields = self._ask(method, path, body, content_type)
+            if not check_response(self.url, fields) and not self._is_accepted and is_of_server(fields):
+                with HttpClient(self.url, self._timeout_ms, self.tls) as other:
+                    other._check_build()
+        except ProtocolMismatch as error:
+            self.close()
+            raise RequestFailed(error.status, error.wire_name, error.message, code=error.code) from None
+        self._is_accepted = True
+        if connection.status >= 400:
+            code = fields.get(CODE_FIELD.lower(), "")
+            raise _failure(connection.status, self._content(connection, path), code)
+        return connection
+
+    def _check_build(self) -> None:
+        """Ask what the server is, and raise ProtocolMismatch if it is Pynori with another protocol number."""
+        connection, fields = self._ask("GET", BUILD_PATH, None, JSON)
+        check_response(self.url, fields)
+        check_build(self.url, self._content(connection, BUILD_PATH))
+        self._is_accepted = True
+
+    def _ask(
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str
+    ) -> tuple[Connection, dict[str, str]]:
+        """Send a request, and return its connection with the header fields of the response."""
         connection = earlier = self._connection
         if connection is None or not connection.is_reusable:
             self.close()
             connection = self._connection = Connection(self._dial(), self._address, self.tls)
-        fields = {} if body is None else {"Content-Type": content_type, LITERAL_IDS_FIELD: "true"}
+        fields = {END_MARK_FIELD: MARK_ALWAYS, HELLO_FIELD: HELLO}
+        if body is not None:
+            fields |= {"Content-Type": content_type, LITERAL_IDS_FIELD: "true"}
         try:
-            status, _ = connection.ask(method, path, body, {**fields, END_MARK_FIELD: MARK_ALWAYS})
+            return connection, connection.ask(method, path, body, fields)[1]
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
             if connection is earlier and method in ("GET", "PUT") and not isinstance(body, Iterator):
-                return self._send(method, path, body, content_type)  # the server had closed the idle connection
+                # The server had closed the idle connection, and another one may be in its place.
+                self._is_accepted = False
+                if method == "PUT":
+                    self._check_build()
+                return self._ask(method, path, body, content_type)
             raise self._lost(error) from error
         except OSError as error:
             raise self._lost(error) from error
-        if status >= 400:
-            raise _failure(status, self._content(connection, path))
-        return connection
 
     def _content(self, connection: Connection, path: str) -> bytes:
         pieces, size_bytes = [], 0
@@ -185,7 +227,7 @@ def _root_of(database: str) -> str:
     return f"/databases/{quote(database, safe='')}"
 
 
-def _failure(status: int, content: bytes) -> RequestFailed:
+def _failure(status: int, content: bytes, code: str) -> RequestFailed:
     """Return the exception for an error response.
 
     A server's body is an object with Type, Message and Error. That of a proxy may be anything.
@@ -199,4 +241,4 @@ def _failure(status: int, content: bytes) -> RequestFailed:
             status, "", f"the server responded with {status}: {content[:200].decode('utf-8', 'replace')}"
         )
     message = body.get("Message") or body.get("Error") or f"the server responded with {status}"
-    return RequestFailed(status, str(body.get("Type") or ""), str(message), body)
+    return RequestFailed(status, str(body.get("Type") or ""), str(message), body, code)

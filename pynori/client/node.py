@@ -8,7 +8,6 @@ failing over are left to `router.py`. A node's *ticket* is the prefix that it is
 from __future__ import annotations
 
 import os
-import re
 import socket
 import weakref
 from collections.abc import Callable, Generator, Iterable, Mapping
@@ -19,8 +18,10 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import idle_work
 from pynori.api.cancellation import current_cancellation
+from pynori.client.hello import BUILD_PATH, check_build, check_response, is_of_server
 from pynori.documents.wire import CLUSTER_FIELD, LITERAL_IDS_FIELD, Counts
-from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
+from pynori.errors import CODE_FIELD, NodesNotReachable, ProtocolMismatch, PynoriError, code_of_wire_name, error_of_code
+from pynori.protocol.fields import CLUSTER_SUFFIX, HELLO, HELLO_FIELD, HELLO_KEY
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
@@ -37,7 +38,7 @@ _now_ms = SystemClock().monotonic_ms
 # Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {
     "DocumentPath": "path", "SchemaPath": "rule",
-    "Rule": "rule", "UniqueFields": "fields", "HasMoreOwners": "has_more_owners",
+    "Rule": "rule", "UniqueFields": "fields", "HasMoreOwners": "has_more_owners", "Line": "line", "Column": "column",
     "Id": "document_id", "DocId": "document_id", "ExpectedChangeVector": "expected", "ActualChangeVector": "actual",
     "LargestEtag": "largest_etag", "IndexDefinitionProperty": "property_name", "ProblematicText": "problematic_text",
 }  # fmt: skip
@@ -83,8 +84,6 @@ class Reply(msgspec.Struct):
             error_json.get("Message") or f"the response is {self.status} {self.body[:200].decode(errors='replace')}"
         )
         attributes = {name: error_json[key] for key, name in ATTRIBUTES.items() if error_json.get(key) is not None}
-        if place := re.match(r"line (\d+), column (\d+)", message):
-            attributes |= {"line": int(place[1]), "column": int(place[2])}
         if "database-missing" in self.fields:
             attributes["name"] = self.fields["database-missing"]
         code = self.fields.get(CODE_FIELD.lower()) or code_of_wire_name(str(error_json.get("Type")), self.status)
@@ -100,6 +99,14 @@ class NoAnswer(Exception):
         self.is_pending = is_pending
 
 
+class OtherProtocol(NoAnswer):
+    """A node has another protocol number. It counts as failed, and `mismatch` is raised if no other node serves."""
+
+    def __init__(self, mismatch: ProtocolMismatch, was_sent: bool) -> None:
+        super().__init__(mismatch.message, was_sent)
+        self.mismatch = mismatch
+
+
 class Node:
     """A server node with its idle connections. Any thread may send requests to it."""
 
@@ -112,6 +119,7 @@ class Node:
         self.has: Counts = {}  # the change vector of the writes that it is known to have
         # The prefix that the node has issued for request ids. "": it takes no request ids. None: it was not asked yet.
         self.ticket: str | None = None
+        self._is_identified = False  # Its responses lack the protocol number, but its build has been accepted.
         self._address = address
         self._tls = tls
         self._idle: IdlePool[Connection] = IdlePool()
@@ -125,13 +133,33 @@ class Node:
     def send(
         self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None, is_watched: bool = False
     ) -> Reply:
-        """Send one request to this node and return its response. Raise NoAnswer if none comes.
+        """Send one request to this node and return its response. Raise NoAnswer if none comes, or OtherProtocol.
 
         With `is_watched`, the wait ends early if the node is frozen.
         """
-        fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED}
+        reply = self._send(call, timeout_ms, fields, is_watched)
+        if reply.fields.get(HELLO_KEY) != HELLO:
+            self._check_protocol(call, reply, timeout_ms)
+        return reply
+
+    def _check_protocol(self, call: Call, reply: Reply, timeout_ms: int) -> None:
+        """Raise OtherProtocol if a response is that of Pynori with another protocol number, or with none."""
+        was_sent = reply.status < 400 and call.method != "GET"
+        try:
+            if check_response(self.url, reply.fields) or self._is_identified or not is_of_server(reply.fields):
+                return
+            build = self._send(Call("GET", BUILD_PATH), timeout_ms, None, False)
+            check_build(self.url, build.body)
+            self._is_identified = build.status == 200
+        except ProtocolMismatch as mismatch:
+            raise OtherProtocol(mismatch, was_sent) from None
+        except NoAnswer as error:
+            raise NoAnswer(str(error), was_sent=True) from error
+
+    def _send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None, is_watched: bool) -> Reply:
+        fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED, HELLO_FIELD: HELLO}
         if self.cluster_id:
-            fields[CLUSTER_FIELD] = self.cluster_id
+            fields[CLUSTER_FIELD] = self.cluster_id + CLUSTER_SUFFIX
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
         connection = self._connection(timeout_ms)

@@ -24,17 +24,15 @@ from pynori.client import writes
 from pynori.client.conflicts import versions_of
 from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
-from pynori.client.node import Call, NoAnswer, Node, Reply
-from pynori.client.router import Router
+from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
+from pynori.client.router import RANGE_IS_BEYOND_END, Router
 from pynori.documents.restore_points import RestorePoint, choose_named
-from pynori.documents.wire import MSGPACK, ExpiryResult, SeriesArrays
+from pynori.documents.wire import ExpiryResult, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
     IndexDoesNotExist,
     InvalidArgument,
     OutcomeNotKnown,
-    PynoriError,
-    RouteNotFound,
     SubscriptionDoesNotExist,
     Unavailable,
     code_of_wire_name,
@@ -134,21 +132,10 @@ class ServerOperations:
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
-    def can_move(self) -> bool:
-        try:
-            reply = self._send("GET", "/collections/moves")
-        except RouteNotFound:  # The server has version 0.3.0.
-            return False
-        if reply.status == 404:
-            raise RouteNotFound("rename() needs GET /databases/{db}/collections/moves, which a proxy does not pass")
-        return bool(reply.json()["Supported"])
-
     def expire(self, ids: list[str]) -> ExpiryResult:
         call = msgspec.structs.replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
         try:
             reply, _ = self._router.send(call)
-        except RouteNotFound:  # The server has version 0.3.0.
-            return ExpiryResult([], None)
         finally:
             self._changed()
         if reply.status != 200:  # This client may only read, or a proxy does not pass the route.
@@ -206,11 +193,8 @@ class ServerOperations:
 
     def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
         call = self._call("GET", "/attachments", id=id, name=name)
-        try:
-            reply, _ = self._router.send(call, fields={"Range": f"bytes={start}-{end - 1}"})
-        except PynoriError as error:
-            if "416" not in str(error):  # 416 means that the attachment has become shorter than `start`
-                raise
+        reply, _ = self._router.send(call, fields={"Range": f"bytes={start}-{end - 1}"})
+        if reply.status == RANGE_IS_BEYOND_END:  # The attachment has become shorter than `start`.
             return "", b""
         return reply.fields.get("attachment-hash", ""), reply.body if reply.status == 206 else reply.body[start:end]
 
@@ -223,26 +207,14 @@ class ServerOperations:
 
     def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
         arrays = {"Name": name, "Times": times, "Values": values, "Tag": tag}
-        try:
-            self.write({"Type": "TimeSeriesArrays", "Id": id, **arrays})
-        except PynoriError as error:
-            if "command type 'TimeSeriesArrays'" not in str(error):
-                raise
-            from pynori.client.series_json import entries_of
-
-            appends = entries_of(times, values, tag)
-            self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Appends": appends}})
+        self.write({"Type": "TimeSeriesArrays", "Id": id, **arrays})
 
     def read_series(self, id: str, name: str, low: int, high: int) -> SeriesArrays:
         page = {"from": _time_text(low), "to": _time_text(high), "pageSize": limits.SERIES_ARRAY_ENTRIES}
         reply = self._send("GET", "/timeseries", None, docId=id, name=name, format="arrays", **page)
         if reply.status == 404:
             return SeriesArrays(b"", [], [])
-        if reply.fields.get("content-type") == MSGPACK:
-            return msgspec.msgpack.decode(reply.body, type=SeriesArrays)
-        from pynori.client.series_json import arrays_of
-
-        return arrays_of(reply.body)
+        return msgspec.msgpack.decode(reply.body, type=SeriesArrays)
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None:
         deletes = [{"From": _time_text(low), "To": _time_text(high)}]
@@ -334,6 +306,8 @@ def restore_on_server(backups: str, url: str, options: Options) -> None:
             "LastFileNameToRestore": point.file_name, "EncryptionKey": key and key.text(),
         }  # fmt: skip
         _result_of(node, post("/admin/restore/database", order), "/operations", options)
+    except OtherProtocol as error:  # from the listing, which changes nothing
+        raise error.mismatch from None
     except NoAnswer as error:
         raise not_reachable(name, [str(error)]) from error
     finally:

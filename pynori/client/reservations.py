@@ -45,7 +45,6 @@ from pynori.errors import (
     OutcomeNotKnown,
     PynoriError,
     RequestTimeout,
-    RouteNotFound,
     TimeoutExpired,
 )
 from pynori.runtime.scheduling import threads
@@ -124,14 +123,10 @@ def _check(
         return
     keys = {value: key for value in claims if (key := _key_of(value)) in lacking or key in unreleased}
     everywhere = _AllInstances(router, backend.name)
-    try:
-        unique_checks.check(everywhere.find, backend, transaction, {value: claims[value] for value in keys})
-        in_doubt = list(keys) if everywhere.silent_nodes else []
-    except RouteNotFound:  # A server of version 0.3.0 cannot ask its instances, so the end of a lease has to do.
-        in_doubt = [value for value, key in keys.items() if key in lacking]
-    if in_doubt:
+    unique_checks.check(everywhere.find, backend, transaction, {value: claims[value] for value in keys})
+    if everywhere.silent_nodes:
         backend.require_versions(transaction)
-        value = in_doubt[0]
+        value = next(iter(keys))
         last = earlier[keys[value]]
         raise _doubt(
             value, claims[value], last.id if keys[value] in lacking else last.pending_id, everywhere.silent_nodes
@@ -302,9 +297,7 @@ class _Checker:
         reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
         statistics = reply.json()
         node_vector = counts_of(statistics["DatabaseChangeVector"] or "")
-        node_vector = merged(
-            node_vector, counts_of(statistics.get("ClusterWideChangeVector", ""))
-        )  # An older node has none.
+        node_vector = merged(node_vector, counts_of(statistics.get("ClusterWideChangeVector", "")))
         for key, reservation in self._earlier.items():
             if not covers(node_vector, counts_of(reservation.change_vector)):
                 self._note_lacking(key)

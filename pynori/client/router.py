@@ -30,8 +30,9 @@ from pynori.api.options import Options, ReadBalance
 from pynori.api.tracing import is_tracing, traced_request
 from pynori.client.abandoned import AbandonedWrite, tells_outcome
 from pynori.client.discovery import Discovery, Topology, not_reachable
+from pynori.client.hello import is_of_server
 from pynori.client.http import database_path, with_query
-from pynori.client.node import Call, NoAnswer, Node, Reply
+from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.sharding import Shard, ShardTable
 from pynori.documents.wire import (
     PREFERRED_FIELD,
@@ -53,6 +54,7 @@ from pynori.errors import (
     Forbidden,
     OutcomeNotKnown,
     Overloaded,
+    ProtocolMismatch,
     PynoriError,
     RequestTimeout,
     UnknownOutcome,
@@ -66,6 +68,8 @@ from pynori.runtime.time.clock import SystemClock
 
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
 REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better
+RANGE_IS_BEYOND_END = 416
+_EMPTY = (404, RANGE_IS_BEYOND_END)  # they say that there is nothing to read, and are not errors
 LOST = (502, 504)  # a proxy has got no answer
 _TOPOLOGY_FIELD = "Topology-Etag"
 _CONFIGURATION_FIELD = "Client-Configuration-Etag"
@@ -159,6 +163,7 @@ class Router:
         """Do what `send` does, and add to `in_doubt` the reason of each failed attempt that may have had an effect."""
         reasons: list[str] = []
         refusal: PynoriError | None = None
+        mismatch: ProtocolMismatch | None = None
         shard = None
         if self._shards is not None:
             shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
@@ -175,12 +180,14 @@ class Router:
                 node.has_failed = True
                 if is_once and error.was_sent:
                     raise
+                if isinstance(error, OtherProtocol):
+                    mismatch = error.mismatch
                 reasons.append(str(error))
                 if error.was_sent:
                     in_doubt.append(reasons[-1])
                 continue
             node.has_failed = reply.status in REFUSED
-            if reply.status < 400 or reply.status == 404 or (node_call.is_optional and reply.status in (403, 405)):
+            if reply.status < 400 or reply.status in _EMPTY or (node_call.is_optional and reply.status in (403, 405)):
                 return reply, node
             if reply.status not in REFUSED:
                 raise reply.error()
@@ -190,6 +197,8 @@ class Router:
                 lacking_urls.add(node.url)
             if isinstance(refusal, RequestTimeout):  # the cluster may yet agree on a command with a request id
                 in_doubt.append(reasons[-1])
+        if mismatch is not None:
+            raise mismatch
         if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
             raise refusal
         raise not_reachable(self._name, reasons)
@@ -236,6 +245,8 @@ class Router:
                 continue
             try:
                 reply = self._exchange(node, write.question, {})
+            except OtherProtocol as error:
+                raise OtherProtocol(error.mismatch, was_sent=False) from None
             except NoAnswer as error:
                 raise NoAnswer(str(error), was_sent=False) from error
             if reply.status in REFUSED:
@@ -256,7 +267,7 @@ class Router:
                 reply = node.send(call, self.timeout_ms, {**trace_fields, **fields}, is_watched)
         else:
             reply = node.send(call, self.timeout_ms, fields, is_watched)
-        if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
+        if reply.status in LOST or (reply.status in REFUSED and not is_of_server(reply.fields)):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         head = reply.fields
         ticket = head.get(_TICKET_KEY, "")
@@ -435,6 +446,8 @@ class Router:
         path = database_path(self._name, "/stats", {"shardNumber": shard and shard.number})
         try:
             self.exchange(node, Call("GET", path, tells_ticket=True, document_id=document_id), {})
+        except OtherProtocol:
+            raise
         except NoAnswer as error:
             raise NoAnswer(str(error), was_sent=False) from error
         return (self.shard_of(document_id) or node).ticket or ""

@@ -2,7 +2,7 @@
 
 The response ends with the scan, so its connection is used again. The server applies `skip` and `limit` whenever it can
 leave out the counters for new ids, which a scan does not show. Otherwise the client filters and skips, and LIMIT_KEY
-tells the server where to stop. Servers before version 0.4.0 ignore that.
+tells the server where to stop.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer
 from pynori.client.router import Router
 from pynori.client.writes import BulkBody, check_commands
-from pynori.errors import PayloadTooLarge, PynoriError, RouteNotFound
+from pynori.errors import PayloadTooLarge, PynoriError
 
 
 class _Put(msgspec.Struct, rename="pascal", tag_field="Type", tag="PUT", gc=False):
@@ -42,21 +42,18 @@ class Stager:
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._path = database_path(database, "/bulk_docs/stage")
-        self._has_route: bool | None = None  # False once an older server or a proxy has refused it
+        self._is_refused = False  # by a proxy
 
     def stage(self, transaction: Transaction) -> BulkBody:
         """Encode a transaction, and stage it unless it is too short to be worth a request."""
         body = encode_puts(transaction)
-        if self._has_route is False or len(body.json) <= limits.LOOP_BODY_SIZE_BYTES_MAX:
+        if self._is_refused or len(body.json) <= limits.LOOP_BODY_SIZE_BYTES_MAX:
             return body
         document_id = transaction.commands[0].id
         try:
-            if self._has_route is None:  # An older server may drop the connection for a long body.
-                self._send(b"", document_id)
-                self._has_route = True
             return self._send(body.json, document_id)
-        except (RouteNotFound, PayloadTooLarge, msgspec.DecodeError):
-            self._has_route = False
+        except (PayloadTooLarge, msgspec.DecodeError):
+            self._is_refused = True
             return body
         except (PynoriError, NoAnswer):
             return body

@@ -1,4 +1,4 @@
-"""Checks a write against unique rules where no single writer sees all documents, or where it is of version 0.3.0.
+"""Checks a write against unique rules where no single writer sees all documents.
 
 A transaction *claims* the values that its documents have (`claims_of`). `check` then queries the index of each rule for
 an *owner*, which is another document that already has such a value. `reservations.py` keeps other clients out between

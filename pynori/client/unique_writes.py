@@ -55,21 +55,15 @@ class UniqueWrites:
         self._duties = Duties()
 
     def _read_state(self) -> UniqueState:
-        with suppress(RouteNotFound):
-            reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))
-            if reply.status == 200:
-                return msgspec.json.decode(reply.body, type=UniqueState)
-        from pynori.client import old_servers
-
-        return old_servers.read_unique_state(self._backend)
+        reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))
+        if reply.status != 200:
+            raise RouteNotFound("unique rules need GET /databases/{db}/unique, which a proxy does not pass")
+        return msgspec.json.decode(reply.body, type=UniqueState)
 
     def read_suspects(self, rule_name: str) -> list[str] | None:
         """Implement `Backend.suspected_duplicates`."""
         call = Call("GET", database_path(self._database, "/unique/suspects", {"rule": rule_name}))
-        try:
-            reply, _ = self._router.send(call)
-        except RouteNotFound:
-            return None
+        reply, _ = self._router.send(call)
         ids: list[str] | None = reply.json()["Ids"] if reply.status == 200 else None
         return ids
 

@@ -65,7 +65,6 @@ from pynori.errors import (
     OutcomeNotKnown,
     PynoriError,
     RequestIdExpired,
-    RouteNotFound,
     TimeoutExpired,
     UnknownOutcome,
 )
@@ -344,10 +343,7 @@ def _with_expected_vectors(
     if any(original.expected for original in commands):
         return commands
     ids = msgspec.json.encode([original.id for original in commands])
-    try:
-        versions = router.send(Call("POST", database_path(database, "/docs/versions"), ids))[0].json()
-    except RouteNotFound:  # an older server
-        return None
+    versions = router.send(Call("POST", database_path(database, "/docs/versions"), ids))[0].json()
     guarded, earlier_ids = [], set()
     for command, version in zip(commands, versions, strict=True):
         kind, vector = version or (None, "")

@@ -71,7 +71,6 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("MERGER_WAIT_MS_MAX", "the wait of the oldest write", "Retry the write later."),
         Limit("HILO_TRIES_MAX", "attempts to reserve a range of ids", "Retry the request."),
         Limit("UPDATE_TRIES_MAX", "attempts of `update` in Python", "Have fewer threads update the same document."),
-        Limit("TRANSACTION_OUTSIDE_READS_MAX", "guarded reads past a session, on shards", "Use the session."),
         Limit("PRECEDENCE_MS_MAX", "the precedence of a transaction", "Make its function shorter."),
         Limit("PRECEDENCE_REPLICATED_MS_MAX", "a wait for it in a replicated database", "Make its function shorter."),
         Limit("IDENTITY_COUNT_MAX", "identities of one request", "Send several requests."),

@@ -19,8 +19,6 @@ from pynori.api.records import ReceivedDocument, ReceivedItem, ReceivedResult
 from pynori.errors import InvalidArgument, error_of_code
 from pynori.runtime.system.host import SEND_WITHOUT_SIGNAL
 
-VERSION = 1
-REVISION = 1  # of the calls within VERSION. Holders of version 0.3.0 and older name none.
 SOCKET = "socket"
 SIZE_BYTES = 8
 SENT_AS: dict[type, type[msgspec.Struct]] = {
@@ -44,7 +42,6 @@ class Channel:
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
         self.is_reserved = False  # True while a snapshot has this connection to itself.
-        self.has_old_holder = False  # True if the holder's greeting was that of version 0.3.0 or older.
         self.first_etag = 0  # the holder's last etag when this connection was made
         self.on_abandon: Callable[[socket.socket], None] | None = None  # It gets the socket of an unfinished call.
 

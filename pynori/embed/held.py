@@ -436,7 +436,7 @@ class Held(Backend):
             queue.leave(entry)
 
     @property
-    def takes_edits(self) -> bool:
+    def has_one_writer(self) -> bool:
         return True
 
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:

@@ -34,11 +34,12 @@ from pynori.documents.editing import outcome_of
 from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule, UpsertRequest
-from pynori.embed.channel import REVISION, SOCKET, VERSION, Channel
+from pynori.embed.channel import SOCKET, Channel
 from pynori.embed.edits import edited_by
 from pynori.embed.held import Held
 from pynori.embed.slots import etag_before, is_done, record_number
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
+from pynori.protocol.hello import PROTOCOL, RELEASE
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
@@ -60,7 +61,7 @@ OF_OPERATIONS = frozenset((
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
-    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule", "declare_unique",
+    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule",
     "hold_deletions", "confirm_reads",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
@@ -151,7 +152,9 @@ class Guest:
         try:
             # The end of the connection tells the other process to look for the next holder.
             with contextlib.suppress(OSError, DatabaseClosed):
-                self._channel.send(VERSION, self._held.id, check_value(self._held.key), REVISION)
+                self._channel.send(
+                    {"protocol": PROTOCOL, "release": RELEASE}, self._held.id, check_value(self._held.key)
+                )
                 while True:
                     self._answer(*self._channel.receive())
         finally:
@@ -172,7 +175,7 @@ class Guest:
             elif name in OF_OPERATIONS:
                 method = getattr(self._held.operations, name)
             else:
-                raise InvalidArgument(f"the process that holds the folder does not support '{name}'. Upgrade it.")
+                raise InvalidArgument(f"the process that holds the folder has no call '{name}'")
             self._channel.send(with_our_errors(method)(*arguments), None)
         except (DatabaseClosed, ConnectionError):
             raise
@@ -201,10 +204,6 @@ class Guest:
 
     def declare_rule(self, rule: Any) -> None:
         self._held.declare_rule(msgspec.convert(rule, UniqueRule))
-
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        """Declare a rule for a process of version 0.3.0."""
-        self._held.declare_rule(UniqueRule(collection, tuple((field,) for field in fields)))
 
     def _cancellable(self, call: Callable[[], T]) -> T:
         """Make a call that `end_abandoned` can cancel."""
@@ -281,18 +280,10 @@ class Guest:
         return items
 
 
-def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
-    """Write some commands, unless an earlier holder has already made the write with this slot and number."""
-    return _write_guarded(held, commands, {}, slot, number)
-
-
-def _write_guarded(held: Held, given: list[Any], checks: dict[str, str], slot: int, number: int) -> Sequence[Written]:
-    return _commit(held, given, checks, None, slot, number)
-
-
-def _commit(
+def _write(
     held: Held, given: list[Any], checks: dict[str, str], guards: Any, slot: int, number: int
 ) -> Sequence[Written]:
+    """Write some commands, unless an earlier holder has already made the write with this slot and number."""
     commands = msgspec.convert(given, list[Command])
     if is_done(held.store, slot, number):
         return _rebuild_results(held, commands, etag_before(held.store, slot))
@@ -304,7 +295,7 @@ def _commit(
 def _increment(held: Held, id: str, collection: str, amounts: Amounts, slot: int, number: int) -> Stored | None:
     if is_done(held.store, slot, number):
         return held.read(id)
-    return held.increment(id, collection, amounts, lambda command: write_once(held, [command], slot, number)[0])
+    return held.increment(id, collection, amounts, lambda command: _write(held, [command], {}, None, slot, number)[0])
 
 
 def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, number: int) -> int:
@@ -335,8 +326,7 @@ def _upsert(held: Held, request_json: bytes, slot: int, number: int) -> bytes:
 # The calls that must be applied exactly once, even if they are sent again. Their last arguments are a slot and a
 # number.
 COUNTED: dict[str, Callable[..., Any]] = {
-    "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
-    "commit": _commit, "edit": _edit, "upsert": _upsert,
+    "write": _write, "increment": _increment, "add_to_counter": _add_to_counter, "edit": _edit, "upsert": _upsert,
 }  # fmt: skip
 
 

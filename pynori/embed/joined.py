@@ -32,7 +32,6 @@ from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
-from pynori.api.unique import declare
 from pynori.api.write_order import WriteOrder
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
@@ -40,25 +39,23 @@ from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
 from pynori.documents.wire import ChangePage
 from pynori.embed.abandoned import AbandonedWrite
-from pynori.embed.channel import SOCKET, VERSION, Channel
+from pynori.embed.channel import SOCKET, Channel
 from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
 from pynori.embed.joined_snapshot import JoinedSnapshot
-from pynori.embed.slots import ask_if_done
 from pynori.embed.store import disk_errors
 from pynori.errors import (
     DatabaseClosed,
     DatabaseInUse,
-    GuardsNotSupported,
-    InvalidArgument,
+    NoEmbeddingModel,
     OperationCanceled,
     OutcomeNotKnown,
-    PreconditionFailed,
     PynoriError,
     RequestTimeout,
     WrongKey,
     with_our_errors,
 )
+from pynori.protocol.hello import require_same_protocol
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import green, threads
@@ -71,8 +68,6 @@ from pynori.security.keys import check_value
 T = TypeVar("T")
 SLOTS = "joined"
 NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first, which has none. Pass it there too."
-_RESULT_UNREADABLE = "the write is stored, but the folder's new holder is too old to read its result. Upgrade it."
-_NEW_WRITES = frozenset(("commit", "edit", "upsert"))  # the calls in COUNTED that a holder of version 0.3.0 lacks
 # A release does not wait for abandoned writes, as they may be waiting for it.
 Effect = Literal["read", "write", "release"]
 _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, except for reads
@@ -106,8 +101,8 @@ def _hold_or_connect(folder: BoundFolder, options: Options, create: bool) -> tup
 def find_holder(folder: BoundFolder, options: Options, open_files: _OpenFiles) -> tuple[Held | Channel, str]:
     """Connect to the folder's holder, or open its files if it has none. Also return the database's id.
 
-    While a holder is starting or ending, neither works, so this retries until the timeout. Raises DatabaseInUse or
-    OSError.
+    While a holder is starting or ending, neither works, so this retries until the timeout. Raises DatabaseInUse,
+    ProtocolMismatch, WrongKey or OSError.
     """
     directory = folder.location
     deadline_ms = _now_ms() + options.timeout_ms
@@ -122,23 +117,28 @@ def find_holder(folder: BoundFolder, options: Options, open_files: _OpenFiles) -
                 channel = Channel(local_sockets.connect(folder.path / SOCKET, options.timeout_ms))
             except PermissionError as error:
                 raise DatabaseInUse(f"{directory} is open in a process that only its own user may join") from error
-            version, id, *more = channel.receive()
-            if version != VERSION:
-                raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
-            holder_key_check = next(iter(more), "")  # identifies the holder's key; empty if the files are not encrypted
-            if holder_key_check != check_value(options.database_key):
+            try:
+                id = _read_hello(channel, folder, options)
+                channel.first_etag = channel.call("last_etag")
+            except BaseException:
                 channel.close()
-                why = (
-                    "encrypted, but their key was not given"
-                    if holder_key_check
-                    else "not encrypted, but a key was given"
-                )
-                raise WrongKey(f"{directory}: the files are {why}")
-            channel.has_old_holder = len(more) < 2
-            channel.first_etag = channel.call("last_etag")
+                raise
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
     raise DatabaseInUse(_no_response_message(folder, options))
+
+
+def _read_hello(channel: Channel, folder: BoundFolder, options: Options) -> str:
+    """Return the database's id from the holder's first message. Raises ProtocolMismatch or WrongKey."""
+    program, *database = channel.receive()
+    told = program if isinstance(program, dict) else {}
+    peer = f"the process that holds {folder.location}"
+    require_same_protocol(told.get("protocol"), told.get("release"), peer=peer, this="this program")
+    id, key_check = database  # The check value identifies the holder's key, and is empty without one.
+    if key_check != check_value(options.database_key):
+        why = "encrypted, but their key was not given" if key_check else "not encrypted, but a key was given"
+        raise WrongKey(f"{folder.location}: the files are {why}")
+    return str(id)
 
 
 def _open_locked(open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_ms: float) -> Held:
@@ -344,16 +344,12 @@ class Joined(Backend):
         if self._held is not None:
             return self._held.write(transaction)
         commands = [with_whole_id(command) for command in transaction.commands]
-        if transaction.guards is not None:
-            results = self._commit(commands, transaction)
-        elif transaction.checks:
-            results = self._once("write_guarded", commands, transaction.checks)
-        else:
-            results = self._once("write", commands)
+        more_ms = 0 if transaction.guards is None else self.timeout_ms  # Guards may wait for an index.
+        results = self._once("write", commands, transaction.checks, transaction.guards, more_ms=more_ms)
         return [self._received(result) if isinstance(result, list) else result for result in results]
 
     @property
-    def takes_edits(self) -> bool:
+    def has_one_writer(self) -> bool:
         return True
 
     def edit(self, edit: Edit) -> Edited | None:
@@ -373,26 +369,15 @@ class Joined(Backend):
         if self._held is not None:
             return self._held.upsert(request)
         response = self._once("upsert", msgspec.json.encode(request))
-        if response in (None, b"null"):
+        if response == b"null":
             return None
         upserted = msgspec.json.decode(response, type=Upserted)
         if own_entry := re.search(rf":(\d+)-{re.escape(self._id)}", upserted.change_vector):
             self._note_etag(int(own_entry[1]))
         return upserted
 
-    def _commit(self, commands: list[Command], transaction: Transaction) -> Any:
-        results = self._once("commit", commands, transaction.checks, transaction.guards, more_ms=self.timeout_ms)
-        if results is None:
-            raise GuardsNotSupported
-        return results
-
     def take_precedence(self, request: PrecedenceRequest) -> str:
-        try:
-            return self._call(str, "take_precedence", request, more_ms=request.wait_ms)
-        except InvalidArgument as error:
-            if "does not support 'take_precedence'" not in error.message:
-                raise
-            return ""
+        return self._call(str, "take_precedence", request, more_ms=request.wait_ms)
 
     def end_precedence(self, id: str) -> None:
         self._call(type(None), "end_precedence", id)
@@ -413,8 +398,8 @@ class Joined(Backend):
     def _once(self, name: str, *arguments: Any, more_ms: int = 0) -> Any:
         """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.
 
-        Returns None if the holder is too old for the call, and no earlier one has applied it. Raises OutcomeNotKnown if
-        the call may have arrived and no holder has responded, or if it is applied and its result is lost.
+        Raises OutcomeNotKnown if the call may have arrived and no holder has responded, or if it is applied and its
+        result is lost.
         """
         self._check_open()
         number = int.from_bytes(SystemRand().random_bytes(7)) + 1
@@ -428,12 +413,6 @@ class Joined(Backend):
 
         def there(channel: Channel) -> Any:
             nonlocal is_in_doubt
-            if channel.has_old_holder and name in _NEW_WRITES:
-                if not is_in_doubt or not ask_if_done(channel, slot, number):
-                    return None
-                if name == "commit":  # The holder finds the number, and only rebuilds the results of the commands.
-                    return channel.call("write", arguments[0], slot, number)
-                raise OutcomeNotKnown(_RESULT_UNREADABLE)
             try:
                 return channel.call(name, *arguments, slot, number)
             finally:
@@ -509,8 +488,6 @@ class Joined(Backend):
         """Implement `Backend.hold_deletions`. Another process keeps the hold for as long as a channel is open."""
 
         def there(channel: Channel) -> object:
-            if channel.has_old_holder:  # It purges nothing.
-                return None
             channel.call("hold_deletions", position)
             channel.is_reserved = True
             self._holding.add(channel)
@@ -522,7 +499,7 @@ class Joined(Backend):
         return self._run(lambda held: held.hold_deletions(position), there)
 
     def last_purged_etag(self) -> int:
-        return self._run(Held.last_purged_etag, lambda way: 0 if way.has_old_holder else way.call("last_purged_etag"))
+        return self._call(int, "last_purged_etag")
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         arguments = position, collection, wait_ms
@@ -556,29 +533,14 @@ class Joined(Backend):
         return list(self._query("ask", list(map(self._for_holder, questions))))
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
-        try:
-            response, stamp = self._query("ask_stamped", self._for_holder(query))
-        except InvalidArgument as error:
-            if "does not support 'ask_stamped'" not in error.message:
-                raise
-            return super().ask_stamped(query, is_latest)
+        response, stamp = self._query("ask_stamped", self._for_holder(query))
         return response, stamp
 
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
-        try:
-            return str(self._query("hold_moment", list(map(self._for_holder, queries))))
-        except InvalidArgument as error:
-            if "does not support 'hold_moment'" not in error.message:
-                raise
-            return ""
+        return str(self._query("hold_moment", list(map(self._for_holder, queries))))
 
     def ask_held(self, moment_id: str, query: Query) -> bytes:
-        try:
-            return bytes(self._query("ask_held", moment_id, self._for_holder(query)))
-        except InvalidArgument as error:
-            if "does not support 'ask_held'" not in error.message:
-                raise
-            raise PreconditionFailed("another process holds the folder now") from error
+        return bytes(self._query("ask_held", moment_id, self._for_holder(query)))
 
     def release_moment(self, moment_id: str) -> None:
         self._call(type(None), "release_moment", moment_id)
@@ -595,8 +557,8 @@ class Joined(Backend):
                 with contextlib.suppress(PynoriError):
                     self._call(type(None), "end_abandoned")
                 raise
-            except PynoriError as error:
-                if self._options.embed is not None and "--embedding-url" in str(error):
+            except NoEmbeddingModel as error:
+                if self._options.embed is not None:
                     error.args = (NOT_OWN_EMBED,)
                 raise
 
@@ -633,21 +595,11 @@ class Joined(Backend):
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         kind: Any = list[str] | None
-        try:
-            ids: list[str] | None = self._call(kind, "suspected_duplicates", rule_name)
-        except InvalidArgument as error:
-            if "does not support 'suspected_duplicates'" not in error.message:
-                raise
-            return None
+        ids: list[str] | None = self._call(kind, "suspected_duplicates", rule_name)
         return ids
 
     def declare_rule(self, rule: UniqueRule) -> None:
-        try:
-            self._call(type(None), "declare_rule", rule)
-        except InvalidArgument as error:
-            if "does not support 'declare_rule'" not in error.message or not rule.is_plain:
-                raise
-            declare(self, rule)  # A holder of version 0.3.0 enforces such a rule once it has the index.
+        self._call(type(None), "declare_rule", rule)
 
     def last_etag(self) -> int:
         return self._call(int, "last_etag")
@@ -678,9 +630,6 @@ class _JoinedOperations:
             more_ms,
             _EFFECTS.get(name, "read"),
         )
-
-    def can_move(self) -> bool:
-        return self._joined._run(lambda held: True, lambda channel: not channel.has_old_holder, 0, "read")
 
     def add_to_counter(self, id: str, name: str, delta: int) -> int:
         return int(self._joined._once("add_to_counter", id, name, delta))

@@ -108,9 +108,6 @@ class HeldOperations:
         embedded = self._held.parts()
         return embedded.on_loop(lambda: embedded.parts.time_rules.expire(ids))
 
-    def can_move(self) -> bool:
-        return True
-
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         from pynori.documents.schema_report import SchemaScan
 

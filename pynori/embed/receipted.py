@@ -1,8 +1,8 @@
 """Runs the edits and upserts of joined processes exactly once, and repeats their results.
 
 The documents do not show what such a write has done, so its transaction also stores a receipt
-(`documents/receipts.py`). Receipts are dropped after a while, and a holder of version 0.3.0 does not read them. The
-number in the write's slot (`slots.py`) then still shows that it was applied.
+(`documents/receipts.py`). Receipts are dropped after a while. The number in the write's slot (`slots.py`) then still
+shows that it was applied.
 """
 
 from __future__ import annotations

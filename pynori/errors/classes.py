@@ -54,6 +54,12 @@ class WrongKey(InvalidArgument):
     code = "wrong_key"
 
 
+class FileIsDump(InvalidArgument):
+    """A file that is imported as a table is the dump of a database."""
+
+    code = "file_is_dump"
+
+
 class DocumentDoesNotFit(InvalidArgument):
     """A document or a value does not have the fields and types of its class. The message names the field."""
 
@@ -110,6 +116,9 @@ class InvalidQuery(BadRequest):
         super().__init__(message)
         self.line = line
         self.column = column
+
+    def body_fields(self) -> dict[str, Any]:
+        return {"Line": self.line, "Column": self.column} if self.line else {}
 
     @classmethod
     def at(cls, text: str, position: int, found: str, expected: str) -> InvalidQuery:
@@ -259,6 +268,12 @@ class OutcomeNotKnown(RequestTimeout):
     code = "outcome_not_known"
 
 
+class DeletedDuringWrite(OutcomeNotKnown):
+    """A database was deleted during a cluster-wide write, so no node can tell whether its kept files have that."""
+
+    code = "deleted_during_write"
+
+
 # ---------------------------------------------------------------- 409: the state differs from what the caller expects
 
 
@@ -292,15 +307,6 @@ class CounterMoved(ConcurrencyError):
     """A counter has changed since a script read it. The server runs the script again."""
 
     code = "counter_moved"
-
-
-class GuardsNotSupported(ConcurrencyError):
-    """A transaction has moved to a database that cannot guard its queries. Its next attempt guards only documents."""
-
-    code = "guards_not_supported"
-
-    def __init__(self, message: str = "the transaction has moved to a database that cannot guard its queries") -> None:
-        super().__init__(message)
 
 
 class SaveNotConfirmed(ConcurrencyError, OutcomeNotKnown):
@@ -638,6 +644,18 @@ class UpgradeRequired(OperationFailed):
     """A call of the key-value service needs a later version than some node runs."""
 
     code = "upgrade_required"
+
+
+class NoEmbeddingModel(InvalidQuery, OperationFailed):
+    """A string has to become a vector, but the server or the folder's holder has no model."""
+
+    code = "no_embedding_model"
+
+
+class BackupIsRunning(OperationFailed):
+    """A backup task cannot start, because its previous run has not ended."""
+
+    code = "backup_is_running"
 
 
 class ShardDoesNotExist(OperationFailed):

@@ -104,7 +104,17 @@ The Studio does this for every change.
 An address can pass to another cluster, which may have a database of the same name.
 `GET /topology?name=NAME&cluster=true` returns the id of a node's cluster as `ClusterId`. Send that id in the header
 `Pynori-Cluster`, and a node of any other cluster responds as if the database did not exist. `pynori.open` does so.
-Nodes of 0.3.0 tell no id, and ignore the header.
+The server ignores a slash after the id, and what follows it.
+
+## The protocol number
+
+Each response has the header `Pynori-Protocol`, with the server's protocol number and its release. `GET /build/version`
+returns the number as `PynoriProtocol`. `pynori.open` and the command line send the same header. If the numbers differ,
+the request gets the status 400 and changes nothing. A proxy must pass the header on.
+
+Other programs send no number, and work with every release. If such a program asks for an end mark, it should send a
+`User-Agent`, as curl, browsers and most libraries do. The server may otherwise refuse it as a client of Pynori that
+lacks the number.
 
 ## Guarded batches
 

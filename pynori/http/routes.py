@@ -304,7 +304,6 @@ _ROWS: tuple[Route, ...] = (
     raw("PUT", "/databases/{db}/cmpxchg", compare_exchange.put, WRITE, "compare_exchange"),
     Route("GET", "/databases/{db}/collections/docs", unless_incomplete(collections.documents), READ),
     Route("GET", "/databases/{db}/collections/export", exploring.export, READ),
-    Route("GET", "/databases/{db}/collections/moves", collections.move_support, READ),
     Route("GET", "/databases/{db}/collections/preview", collections.preview, READ),
     Route("GET", "/databases/{db}/collections/stats", unless_incomplete(collections.statistics), READ),
     Route("GET", "/databases/{db}/collections/stats/detailed", collections.statistics_detailed, READ),

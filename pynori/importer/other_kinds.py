@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pynori.importer.rows import BrokenFile
+from pynori.importer.rows import BrokenFile, DumpFile
 
 _CONVERT = "save it as CSV or JSON lines"
 _BINARY = (
@@ -47,9 +47,9 @@ def is_dump(start: str) -> bool:
 
 
 def refuse_dump(start: str) -> None:
-    """Raise BrokenFile for a RavenDB dump, because importing it as rows would lose the rest of its content."""
+    """Raise DumpFile for a RavenDB dump, because importing it as rows would lose the rest of its content."""
     if is_dump(start):
-        raise BrokenFile("this is a RavenDB dump or backup; use pynori import, or the route /smuggler/import")
+        raise DumpFile("this is a RavenDB dump or backup; use pynori import, or the route /smuggler/import")
 
 
 def refuse_text(start: str) -> None:

@@ -38,6 +38,10 @@ class BrokenFile(Exception):
     """The rest of the file cannot be read, or not without an option. The message names the line and the remedy."""
 
 
+class DumpFile(BrokenFile):
+    """The file is a dump of a database, which has more than rows."""
+
+
 def text_row(line: int, text: str, reason: str = "") -> Row:
     """The row of decoded text, in which a lone surrogate stands for a byte that could not be decoded."""
     try:

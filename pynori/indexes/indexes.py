@@ -30,8 +30,8 @@ from pynori.errors import (
     IndexInvalid,
     IndexNotDeleted,
     InvalidArgument,
-    InvalidQuery,
     LimitExceeded,
+    NoEmbeddingModel,
     Overloaded,
     PynoriError,
     StorageFailed,
@@ -200,7 +200,7 @@ class Indexes:
         unfit. Raises one of NO_ROOM if the definition cannot be stored.
         """
         if self._database.options.embedder is None and need.may_embed:
-            raise InvalidQuery(NO_EMBEDDER)
+            raise NoEmbeddingModel(NO_EMBEDDER)
         for _ in range(limits.INDEX_CREATE_TRIES_MAX):
             covering_index = self.covering(need)
             if covering_index is not None:

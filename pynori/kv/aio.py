@@ -6,7 +6,7 @@ from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Unpack
 
 from pynori import limits
-from pynori.errors import InvalidArgument, UpgradeRequired
+from pynori.errors import InvalidArgument
 from pynori.kv import values
 from pynori.kv.identity import ClusterIdentity
 from pynori.kv.lock import AsyncLock
@@ -92,8 +92,6 @@ class AsyncClient:
     async def get_with_token(self, key: Data, *, stale: bool = False) -> tuple[Entry | None, bytes]:
         request = messages.GetRequest(as_bytes(key, "key"), values.consistency(stale), with_token=True)
         response = await self._router.call(methods.GET, request, request.key, self._attempts(is_write=False))
-        if not response.resume_token:
-            raise UpgradeRequired("a node of version 0.2.0 gives no token with a read. Upgrade it first.")
         return None if response.version is None else values.entry_of(request.key, response), response.resume_token
 
     async def delete(self, key: Data, *, if_match: Version | None = None, idempotency_key: str | None = None) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pynori.protocol.fields import CLUSTER_SUFFIX
 from pynori.rpc.messages import ClusterView
 from pynori.rpc.status import CLUSTER_FIELD
 from pynori.runtime.net.address import Address
@@ -23,13 +24,14 @@ class ClusterIdentity:
     """
 
     def __init__(self) -> None:
-        self.metadata: tuple[tuple[bytes, bytes], ...] = ()  # names the cluster in each call, once it has an id
+        self._id = ""
+        self.metadata = _metadata_of("")  # names the cluster in each call, once it has an id
         self.view = ClusterView()  # the latest one
         self._addresses = frozenset[Address]()  # they have sent a view or were listed in one
 
     @property
     def has_id(self) -> bool:
-        return bool(self.metadata)
+        return bool(self._id)
 
     def may_call(self, address: Address) -> bool:
         """Return whether a call to this address is safe from being served by another cluster."""
@@ -38,7 +40,7 @@ class ClusterIdentity:
     def is_foreign(self, view: ClusterView, sender: Address) -> bool:
         """Return whether a view is of another cluster."""
         if self.has_id:
-            return bool(view.cluster_id) and _metadata_of(view) != self.metadata
+            return view.cluster_id not in (self._id, "")
         if self.may_call(sender):
             return False
         known_nodes = {(node.id, node.addr) for node in self.view.nodes}
@@ -48,10 +50,11 @@ class ClusterIdentity:
     def adopt(self, view: ClusterView, addresses: Iterable[Address]) -> None:
         """Remember a view that is not foreign, and the addresses of its sender and its nodes."""
         if view.cluster_id:
-            self.metadata = _metadata_of(view)
+            self._id = view.cluster_id
+            self.metadata = _metadata_of(view.cluster_id)
         self._addresses = self._addresses.union(addresses)
         self.view = view
 
 
-def _metadata_of(view: ClusterView) -> tuple[tuple[bytes, bytes], ...]:
-    return ((CLUSTER_FIELD, view.cluster_id.encode()),)
+def _metadata_of(cluster_id: str) -> tuple[tuple[bytes, bytes], ...]:
+    return ((CLUSTER_FIELD, (cluster_id + CLUSTER_SUFFIX).encode()),)

@@ -1,4 +1,4 @@
-"""A lock for asyncio. `lock_protocols.py` has the calls that take, renew and release it."""
+"""A lock for asyncio. `queued_lock.py` has the calls that take, renew and release it."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from pynori_core.rpc import now
 
-from pynori.errors import InvalidArgument, LockLost, RequestTimeout, Unavailable, UpgradeRequired
-from pynori.kv.lock_protocols import Claim, PolledLock, QueuedLock
+from pynori.errors import InvalidArgument, LockLost, RequestTimeout, Unavailable
+from pynori.kv.queued_lock import Claim, QueuedLock
 from pynori.kv.renewal import RENEWALS_PER_TTL, Renewal
 from pynori.kv.routing import Router
 from pynori.rpc.names import RESTORED_TERM_MIN, TOKENS_PER_RESTORED_TERM, fencing_token
@@ -34,7 +34,7 @@ class AsyncLock:
         self._claim = Claim(namespace, key, owner, ttl_s)
         self._timeout_s = timeout_s
         self._is_in_use = False
-        self._holding: tuple[QueuedLock | PolledLock, Renewal] | None = None
+        self._holding: tuple[QueuedLock, Renewal] | None = None
 
     @property
     def held(self) -> bool:
@@ -61,16 +61,11 @@ class AsyncLock:
         self._is_in_use = True
         deadline = None if timeout is None else now() + timeout
         try:
-            try:
-                return await self._take(QueuedLock(self._router, self._claim), deadline)
-            except UpgradeRequired:
-                if self.namespace:
-                    raise
-            return await self._take(PolledLock(self._router, self._claim), deadline)
+            return await self._take(QueuedLock(self._router, self._claim), deadline)
         finally:
             self._is_in_use = self._holding is not None
 
-    async def _take(self, protocol: QueuedLock | PolledLock, deadline: float | None) -> bool:
+    async def _take(self, protocol: QueuedLock, deadline: float | None) -> bool:
         grant = await protocol.take(deadline)
         if grant is None:
             return False
@@ -89,7 +84,7 @@ class AsyncLock:
         if not (await self._router.release(self._give_up(protocol, renewal)) and was_held):
             raise LockLost(f"the lock {self._name} was lost before its release, so another holder may have had it")
 
-    async def _give_up(self, protocol: QueuedLock | PolledLock, renewal: Renewal) -> bool:
+    async def _give_up(self, protocol: QueuedLock, renewal: Renewal) -> bool:
         """Release the lock, and return False if the cluster says that it was not held."""
         await renewal.stop()
         with suppress(Unavailable, RequestTimeout):

@@ -27,7 +27,6 @@ _BY_STATUS: dict[Status, type[errors.PynoriError]] = {
     Status.DEADLINE_EXCEEDED: errors.RequestTimeout,
     Status.PERMISSION_DENIED: errors.Forbidden,
     Status.FAILED_PRECONDITION: errors.PreconditionFailed,
-    Status.UNIMPLEMENTED: errors.UpgradeRequired,
     Status.UNAVAILABLE: errors.Unavailable,
 }
 # After these failures a write has certainly not been applied.
@@ -35,6 +34,7 @@ _NOT_APPLIED = (
     NOT_SENT,
     WRONG_PEER,
     OTHER_CLUSTER,
+    errors.ProtocolMismatch.code,
     errors.NoLeader.code,
     errors.Overloaded.code,
     errors.RequestTimeout.code,

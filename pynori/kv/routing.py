@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 from pynori_core.rpc import shard_of
 
 from pynori import limits
-from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
+from pynori.errors import InvalidArgument, NodesNotReachable, ProtocolMismatch, PynoriError
 from pynori.kv.identity import ClusterIdentity
 from pynori.kv.retries import Attempts, as_error
 from pynori.rpc import methods
@@ -192,6 +192,10 @@ class Router:
         """Note a failed attempt, and pause before the next. Raise a PynoriError if the call is not to be repeated."""
         if error.code == WRONG_PEER and len(self._nodes) > 1:  # one node's certificate need not stop the others
             error = RpcError(error.status, error.message, NOT_SENT)
+        if error.code == ProtocolMismatch.code:
+            refusing = attempts.failed_with(error.code) | {node.name}
+            if any(other.name not in refusing for other in self._nodes.values()):  # Another node may serve.
+                error = RpcError(Status.UNAVAILABLE, error.message, error.code)
         if error.code == OTHER_CLUSTER:
             foreign = attempts.failed_with(OTHER_CLUSTER) | {node.name}
             if all(other.name in foreign for other in self._nodes.values()):  # waiting will not help

@@ -19,10 +19,24 @@ from urllib.parse import unquote_to_bytes
 from pynori_core.rpc import Call, Compressed, Memory, Session
 
 from pynori import limits
+from pynori.errors import ProtocolMismatch
+from pynori.protocol.hello import require_same_protocol
 from pynori.rpc import health
 from pynori.rpc.library import require_library
 from pynori.rpc.schema import Method, Request, Response
-from pynori.rpc.status import ERROR_FIELD, TLS_REQUIRED, Fields, ResetCode, RpcError, Status, refusal_reason
+from pynori.rpc.status import (
+    ERROR_FIELD,
+    HELLO_NAME,
+    OTHER_CLUSTER,
+    OWN_HELLO,
+    TLS_REQUIRED,
+    Fields,
+    ResetCode,
+    RpcError,
+    Status,
+    as_rpc_error,
+    refusal_reason,
+)
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 
@@ -79,6 +93,7 @@ class Channel:
             (b":path", method.path),
             (b"content-type", b"application/grpc"),
             (b"te", b"trailers"),
+            (HELLO_NAME, OWN_HELLO),
             *self._authorization,
             *self.metadata,
         )
@@ -245,7 +260,13 @@ class ClientStream(Generic[Request, Response]):
             with suppress(ValueError):
                 status = Status(call.status)
             message = unquote_to_bytes(fields.get(b"grpc-message", status.name.encode())).decode(errors="replace")
-            raise RpcError(status, message, fields.get(ERROR_FIELD, b"").decode("ascii", "replace"))
+            code = fields.get(ERROR_FIELD, b"").decode("ascii", "replace")
+            if code == OTHER_CLUSTER and HELLO_NAME not in fields:  # It has taken our number for a part of the id.
+                try:
+                    require_same_protocol(None, None, peer=f"the server at {connection.address}", this="this client")
+                except ProtocolMismatch as mismatch:
+                    raise as_rpc_error(mismatch) from None
+            raise RpcError(status, message, code)
         if call.has_ended or self._is_unreadable():
             raise RpcError(Status.INTERNAL, f"the response of {connection.address} is not valid gRPC")
         if not call.is_closed:

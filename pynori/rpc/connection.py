@@ -24,8 +24,21 @@ from pynori_core.rpc import METADATA_SIZE_BYTES_MAX, Call, Compressed, Memory, S
 
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
+from pynori.protocol.fields import cluster_id_in, require_same_hello
+from pynori.protocol.hello import require_same_protocol
+from pynori.rpc import methods
 from pynori.rpc.schema import Message, Method
-from pynori.rpc.status import CLUSTER_FIELD, OTHER_CLUSTER, ResetCode, RpcError, Status, as_rpc_error, trailers_of
+from pynori.rpc.status import (
+    CLUSTER_FIELD,
+    HELLO_NAME,
+    OTHER_CLUSTER,
+    OWN_HELLO,
+    ResetCode,
+    RpcError,
+    Status,
+    as_rpc_error,
+    trailers_of,
+)
 from pynori.runtime.reporting import log
 
 ENCODINGS = (b"identity", b"gzip", b"deflate")
@@ -198,8 +211,10 @@ class Connection(_Base):
         if (fields := call.fields) is not None:
             if fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
                 raise RpcError(Status.UNIMPLEMENTED, "grpc-encoding must be identity, gzip or deflate")
-            if fields.get(CLUSTER_FIELD, shared.cluster_id) != shared.cluster_id:
+            if cluster_id_in(fields.get(CLUSTER_FIELD, b"")) not in (shared.cluster_id, b""):
                 raise RpcError(Status.UNAVAILABLE, _OF_OTHER_CLUSTER, OTHER_CLUSTER)
+        if fields is None or fields.get(HELLO_NAME) != OWN_HELLO:
+            _check_client(call)
         if self.abandoned > limits.RPC_CALLS_MAX:
             raise Overloaded("too many cancelled calls of this connection are still running. Retry later.")
         if route.method.streams_requests:
@@ -351,3 +366,16 @@ def _too_large(size: str) -> RpcError:
     most = limits.RPC_MESSAGE_SIZE_BYTES_MAX
     message = f"a message must have at most RPC_MESSAGE_SIZE_BYTES_MAX ({most}) bytes, got {size}"
     return RpcError(Status.RESOURCE_EXHAUSTED, message, "limit_exceeded")
+
+
+def _check_client(call: Call) -> None:
+    """Raise ProtocolMismatch if a call is from a client of Pynori with another protocol number, or with none.
+
+    Other clients send no number either, but gRPC's libraries always name themselves in `user-agent`. Pynori's client
+    does not. It first watches the cluster, and then names it in each call.
+    """
+    fields = call.fields
+    if fields is not None and HELLO_NAME in fields:
+        require_same_hello(fields[HELLO_NAME].decode("latin-1"), peer="the client", this="the server")
+    elif not call.has_user_agent and (call.path == methods.WATCH_CLUSTER.path or CLUSTER_FIELD in (fields or ())):
+        require_same_protocol(None, None, peer="the client", this="the server")

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from pynori import errors
 from pynori.letters import to_lower
+from pynori.protocol.fields import HELLO, HELLO_KEY
 
 Fields = tuple[tuple[bytes, bytes], ...]
 
@@ -18,6 +19,8 @@ TLS_REQUIRED = b"this server requires TLS and a client certificate"  # the text 
 MESSAGE_SIZE_MAX = 600  # characters; with their escapes they stay below the 8 KB of trailers that clients take
 CLUSTER_FIELD = b"pynori-cluster"  # the id of the cluster for which a call is meant
 OTHER_CLUSTER = "other_cluster"  # the code with which any other cluster refuses it
+HELLO_NAME = HELLO_KEY.encode()  # in the calls of Pynori's clients, and in the refusal with OTHER_CLUSTER
+OWN_HELLO = HELLO.encode()
 _REFUSAL = bytes.fromhex("07 00 00000000 00000000 00000007")  # type, flags, stream; last stream, error code
 _UNESCAPED = "".join(chr(each) for each in range(32, 127) if chr(each) != "%")
 
@@ -62,6 +65,7 @@ class RpcError(Exception):
 # By the code of an error, or of the nearest of its base classes.
 _STATUSES = {
     errors.BadRequest.code: Status.INVALID_ARGUMENT,
+    errors.ProtocolMismatch.code: Status.UNIMPLEMENTED,
     errors.Forbidden.code: Status.PERMISSION_DENIED,
     errors.Unauthenticated.code: Status.UNAUTHENTICATED,
     errors.RequestTimeout.code: Status.DEADLINE_EXCEEDED,
@@ -104,6 +108,8 @@ def trailers_of(error: RpcError) -> Fields:
     fields: Fields = ((b"grpc-status", b"%d" % error.status), (b"grpc-message", message.encode("ascii")))
     if error.code:
         fields += ((ERROR_FIELD, error.code.encode("ascii")),)
+    if error.code == OTHER_CLUSTER:
+        fields += ((HELLO_NAME, OWN_HELLO),)
     if error.status == Status.UNIMPLEMENTED:
         fields += ((b"grpc-accept-encoding", b"identity,deflate,gzip"),)
     return fields

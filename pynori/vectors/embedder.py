@@ -14,7 +14,7 @@ from typing import Any
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.errors import OperationFailed
+from pynori.errors import NoEmbeddingModel, OperationFailed
 from pynori.limits import (
     EMBEDDING_CALL_TEXTS_MAX,
     EMBEDDING_PAUSE_MS_MAX,
@@ -169,7 +169,7 @@ def _hash(text: str) -> int:
 def embedder_for(embedder: Embedder | None, model: str) -> Embedder:
     """Return the embedder, or raise OperationFailed if there is none or it has another model than the index."""
     if embedder is None:
-        raise OperationFailed(NO_EMBEDDER)
+        raise NoEmbeddingModel(NO_EMBEDDER)
     if model and embedder.model and model != embedder.model:
         raise OperationFailed(
             f"the index holds vectors of the model '{model}', but the model is now '{embedder.model}'. Reset the index."

@@ -279,17 +279,17 @@ def test_a_unique_field_sees_defaults(db: pynori.Database) -> None:
     assert users.upsert(User("bob"), on=("email", "shop")) == "users/bob" and users.update("ada", email="a").shop == 0
 
 
-def test_a_write_refuses_a_list_that_has_the_item_it_should_spare(db: pynori.Database) -> None:
+def test_a_write_compares_a_list_with_an_item_as_python_does(db: pynori.Database) -> None:
     rows = db.collection("Rows")
     P, ids = rows.fields, rows.put_many({"tags": tags} for tags in (["keep", "x"], ["x"], "keep", "x", [5]))
     assert rows.where(P.tags != "keep").count() == 4
     for condition in (P.tags != "keep", ~P.tags.is_in(["keep", "y"]), ~(P.tags > 3)):
-        for write in (rows.where(condition).delete, partial(rows.where(condition).update, seen=True)):
-            with pytest.raises(errors.InvalidArgument, match="nothing was written"):
-                write()
+        mark, matches = str(condition), rows.where(condition).all().ids
+        assert ids[0] in matches and rows.where(condition).update(seen=mark) == len(matches)
+        assert sorted(rows.where(P.seen == mark).all().ids) == sorted(matches)
     assert rows.where(P.tags != "keep", ~P.tags.contains("keep")).delete() == 3
     assert sorted(rows.query().ids) == [ids[0], ids[2]]
-    assert rows.where((P.tags != "keep") | P.tags.contains("keep")).delete() == 1
+    assert rows.where(P.tags != "keep").delete() == 1 and rows.query().ids == [ids[2]]
 
 
 def test_an_update_of_many_treats_each_as_the_first(memory: pynori.Database) -> None:

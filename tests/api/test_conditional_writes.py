@@ -107,13 +107,12 @@ def test_the_fields_of_dicts_are_translated_for_a_class(memory: pynori.Database)
         orders.update(key, in_stock=D.quantity - 1)
 
 
-def test_a_write_is_refused_for_an_item_in_the_place_of_a_list(memory: pynori.Database) -> None:
+def test_a_write_takes_an_item_in_the_place_of_a_list_as_a_read_does(memory: pynori.Database) -> None:
     notes = memory.collection("Notes")
     notes.put_many([{"tags": "keep", "lines": [{"tag": "keep"}]}, {"tags": ["old"]}])
     P = notes.fields
     for field in (P.tags, P.lines.tag):
-        with pytest.raises(errors.InvalidArgument, match="is not a list"):
-            notes.where(~field.contains("keep")).delete()
+        assert notes.where(~field.contains("keep")).count() == notes.where(~field.contains("keep")).update(n=1) == 2
     assert notes.where(~P.tags.contains("keep"), P.tags != "keep").delete() == 1
     assert notes.where(~P.tags.contains("keep") | (P.tags == "keep")).delete() == 1
 
@@ -397,13 +396,12 @@ def test_a_string_has_the_properties_of_rql(db: pynori.Database) -> None:
     assert [person["name"] for person in people] == ["ada"]
 
 
-def test_a_write_is_refused_where_a_missing_key_is_a_size_in_rql(memory: pynori.Database) -> None:
+def test_a_write_takes_a_name_like_count_for_a_key(memory: pynori.Database) -> None:
     people = memory.collection("People")
     P = people.fields
     people.put({"name": "ada", "options": {"a": 1}, "marks": [5], "stock": {"value": 2}, "stays": [{"nights": 2}]})
     for condition in (P.options.count != 1, ~(P.options.Count > 0), P.marks.count != 1, P["name.length"] != 3):
-        with pytest.raises(errors.InvalidArgument, match="a size in RQL"):
-            people.where(condition).delete()
+        assert people.where(condition).count() == people.where(condition).update(seen=True) == 1
     assert people.where(P.options.count != 5).update(seen=True) == 1
     assert people.where(P.options.count == None).update({P.options.count: 0}) == 1  # noqa: E711
     with pytest.raises(errors.InvalidArgument, match="new key or a field"):
@@ -418,16 +416,13 @@ def test_a_write_is_refused_where_a_missing_key_is_a_size_in_rql(memory: pynori.
     assert people.where(P.stock.value != 1, P.marks.Count != 2, P.options.date == None).delete() == 1  # noqa: E711
 
 
-def test_a_delete_is_refused_where_rql_sorts_otherwise(memory: pynori.Database) -> None:
+def test_a_delete_of_a_page_sorts_as_a_read_does(memory: pynori.Database) -> None:
     backups = memory.collection("Backups")
     P = backups.fields
     backups.put_many({"at": at, "files": {}} for at in ("2026-05-01T18:00:00+09:00", "2026-05-01T12:00:00Z"))
-    for key, cause in ((-P.at, "sorted as text"), (P.files.Count, "only RQL")):
-        with pytest.raises(errors.InvalidArgument, match=cause):
-            backups.where().order_by(key).offset(1).delete()
-    backups.put({"at": "2026-05-02T00:00:00Z"})
-    assert backups.where(P.at.endswith("Z")).order_by(-P.at).offset(1).delete() == 1
-    assert len(backups) == 2
+    assert [backup["at"] for backup in backups.where().order_by(-P.at).offset(1)] == ["2026-05-01T12:00:00Z"]
+    assert backups.where().order_by(-P.at).offset(1).delete() == 1
+    assert [backup["at"] for backup in backups] == ["2026-05-01T18:00:00+09:00"]
 
 
 def test_the_offset_of_a_write_in_a_session_skips_only_what_is_left(memory: pynori.Database) -> None:

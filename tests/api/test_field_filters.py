@@ -223,7 +223,7 @@ def test_both_forms_of_the_filter_count_what_has_passed(server, url, where, page
 
 
 @pytest.mark.parametrize("read", [pynori.Selection.count, lambda selection: selection.limit(2).all().total])
-def test_a_database_without_the_filter_gives_the_same_results(db, monkeypatch, read):
+def test_a_database_that_refuses_the_filter_gives_the_same_results(db, monkeypatch, read):
     ask = matching.Matching.query_for
 
     def with_unknown_function(self, lookup):
@@ -232,7 +232,7 @@ def test_a_database_without_the_filter_gives_the_same_results(db, monkeypatch, r
 
     monkeypatch.setattr(matching.Matching, "query_for", with_unknown_function)
     items = fill(db)
-    assert read(items.where(~items.fields.tags.contains("old"))) == 3 and not db.backend.takes_filters
+    assert read(items.where(~items.fields.tags.contains("old"))) == 3
 
 
 def test_a_malformed_filter_is_refused_or_undecided(memory):

@@ -56,15 +56,7 @@ def test_reads_past_the_session_are_guarded(db: pynori.Database) -> None:
         assert count_runs(db, READS[name]) == 2, name
 
 
-@pytest.fixture(params=[True, False], ids=["guards queries", "guards only documents"])
-def run_count(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """The attempts of a transaction whose conflict only a database that guards queries can notice."""
-    if not request.param:
-        monkeypatch.setattr("pynori.embed.queries.stamp_of", lambda database, etag: f"shard/{etag}")
-    return 2 if request.param else 1
-
-
-def test_summaries_past_the_session_are_guarded_as_queries(memory: pynori.Database, run_count: int) -> None:
+def test_summaries_past_the_session_are_guarded_as_queries(memory: pynori.Database) -> None:
     accounts = memory.collection(Account)
     accounts.put(Account(0), id=1)
     rows, n = accounts.where(), accounts.fields.n
@@ -72,24 +64,13 @@ def test_summaries_past_the_session_are_guarded_as_queries(memory: pynori.Databa
     def summaries(db: pynori.Database, id: str) -> object:
         return rows.count(), bool(rows), rows.sum(n), rows.avg(n), rows.max(n), rows.group_by(n, all=pynori.Count())
 
-    assert count_runs(memory, summaries) == run_count
+    assert count_runs(memory, summaries) == 2
 
 
-def test_reads_past_the_session_have_a_limit_without_guards_of_queries(
-    memory: pynori.Database, run_count: int, monkeypatch: Any
-) -> None:
-    monkeypatch.setattr(limits, "TRANSACTION_OUTSIDE_READS_MAX", 2)
-    memory.put("accounts/1", {"n": 0})
-    assert count_runs(memory, lambda db, id: list(map(db.get, ["a/1", "a/1", id]))) == 2
-    assert count_runs(memory, lambda db, id: list(map(db.get, ["a/1", "a/2", id]))) == run_count
-
-
-def test_reads_past_the_session_leave_room_for_the_writes(
-    memory: pynori.Database, run_count: int, monkeypatch: Any
-) -> None:
+def test_reads_past_the_session_leave_room_for_the_writes(memory: pynori.Database, monkeypatch: Any) -> None:
     monkeypatch.setattr(limits, "BATCH_COMMANDS_MAX", 1)
     memory.put("accounts/1", {"n": 0})
-    assert count_runs(memory, lambda db, id: list(map(db.get, [id, "a/1"]))) == run_count
+    assert count_runs(memory, lambda db, id: list(map(db.get, [id, "a/1"]))) == 2
 
 
 @pytest.mark.parametrize("id", ["", "a|", "a\0", "y" * 600])

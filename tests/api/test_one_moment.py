@@ -70,9 +70,15 @@ def writing(request, db):
     return lambda write: writing_before_each_request(db, write)
 
 
-def open_accounts(db, count, takes_reports=False):
+@pytest.fixture(autouse=True)
+def takes_reports(request, monkeypatch):
+    """Turn reports off, unless the test's parameter asks for them. A sum then needs several requests."""
+    if not getattr(request, "param", False):
+        monkeypatch.setattr("pynori.api.querying.summaries.scanned_groups", lambda *_: None)
+
+
+def open_accounts(db, count):
     """Return a collection of accounts, and a writer that moves amounts between them."""
-    db.connected.backend.takes_reports = takes_reports  # Without them, a sum needs several requests.
     accounts = db.collection("Accounts")
     with db.batch() as batch:
         for number in range(count):
@@ -147,9 +153,9 @@ def test_a_selection_does_not_see_part_of_a_transaction(db, writing):
             assert [box["lead"] for box in boxes.where().order_by(-F.lead).limit(2)] == [True, False]
 
 
-@pytest.mark.parametrize("takes_reports", [False, True])
+@pytest.mark.parametrize("takes_reports", [False, True], indirect=True)
 def test_sums_over_several_pages_add_up(db, writing, takes_reports):
-    accounts, transfer = open_accounts(db, MANY, takes_reports)
+    accounts, transfer = open_accounts(db, MANY)
     F = accounts.fields
     with writing(transfer):
         groups = accounts.where().group_by(F.group, total=pynori.Sum(F.balance), count=pynori.Count())
@@ -251,18 +257,17 @@ def test_a_transaction_guards_a_document_that_arrives_while_it_counts(db, monkey
     arrivals = [lambda: boxes.put({"lead": True}, id="boxes/new")]
     counts = []
 
-    def ask_then_write(*arguments):
-        response = ask_stamped(*arguments)
+    def write_then_ask(*arguments):
         if arrivals:
             pool.submit(arrivals.pop()).result()
-        return response
+        return ask_stamped(*arguments)
 
     def count_leads(session):
         counts.append(session.lazy_count("Boxes", "lead = true").value)
         if len(counts) == 1:
             pool.submit(boxes.delete, "boxes/new").result()
 
-    monkeypatch.setattr(backend, "ask_stamped", ask_then_write)
+    monkeypatch.setattr(backend, "ask_stamped", write_then_ask)
     with ThreadPoolExecutor(1) as pool:
         db.transaction(count_leads)
     assert counts == [2, 1]
@@ -366,11 +371,10 @@ def test_abandoned_snapshots_are_bounded_and_released(db, monkeypatch):
     wait_until(holds_another)
 
 
-@pytest.mark.parametrize("takes_reports", [False, True])
+@pytest.mark.parametrize("takes_reports", [False, True], indirect=True)
 def test_sums_add_up_with_asyncio(url, takes_reports):
     async def add_up():
         async with pynori.aopen(url) as database:
-            database.sync.connected.backend.takes_reports = takes_reports
             accounts = database.collection("Accounts")
             return await accounts.where().sum(accounts.fields.balance)
 

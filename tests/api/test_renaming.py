@@ -11,7 +11,6 @@ import pytest
 import pynori
 from pynori.api import renaming
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.cluster.commands import levels
 from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
 from pynori.queries import by_query
 from tests.documents.test_replication import pull, with_two
@@ -441,18 +440,6 @@ def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_chang
     with pytest.raises(InvalidArgument, match="at most 256"):
         parts.rename("Items")
     assert list(memory.backend.operations.configuration("Revisions")["Collections"]) == ["Parts"]
-
-
-def test_a_rename_beside_an_old_node_is_refused_before_any_change(url, monkeypatch):
-    with pynori.open(url) as db:
-        parts = fill(db)
-        parts.migrate(lambda part: part, name="first")
-        counts = db.backend.collections()
-        monkeypatch.setattr(levels.Feature, "COLLECTION_MOVES", levels.NEWEST + 1)
-        monkeypatch.setattr("pynori.cluster.state.cluster_state.ClusterState.were_all_upgraded", lambda *_: False)
-        with pytest.raises(pynori.errors.OperationFailed, match=r"needs version 0\.4\.0"):
-            parts.rename("Items")
-        assert db.backend.collections() == counts
 
 
 def test_a_rename_that_has_moved_nothing_does_not_allow_a_merge(memory):

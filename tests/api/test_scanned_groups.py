@@ -15,7 +15,7 @@ from typing_extensions import TypedDict
 
 import pynori
 from pynori import Avg, Count, CountDistinct, Day, Hour, Length, Max, Min, Month, Substring, Sum, Year, limits
-from pynori.api.querying import lookups, summaries
+from pynori.api.querying import summaries
 from pynori.errors import InvalidArgument
 
 
@@ -97,10 +97,12 @@ def scans(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return outcomes
 
 
-def outcome(db: pynori.Database, takes_reports: bool, matches: Any, keys: list[Any], named: dict[str, Any]) -> Any:
-    db.backend.takes_reports = takes_reports
+def outcome(takes_reports: bool, matches: Any, keys: list[Any], named: dict[str, Any]) -> Any:
     try:
-        rows = matches.group_by(*keys, **named)
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            if not takes_reports:
+                monkeypatch.setattr("pynori.api.querying.summaries.scanned_groups", lambda *_: None)
+            rows = matches.group_by(*keys, **named)
     except InvalidArgument as error:
         return error.message
     return [{name: (type(value), str(value)) for name, value in row.items()} for row in rows]
@@ -126,7 +128,7 @@ def test_a_scan_gives_what_the_objects_give(memory, scans, kind, seed):
         named["first"] = rng.choice([Sum, Avg])(rng.choice(numbers + computed))
         named["second"] = rng.choice([Min, Max, CountDistinct])(rng.choice(fields + computed))
         question = orders.where(*rng.choice(conditions)), keys, named
-        assert outcome(memory, True, *question) == outcome(memory, False, *question), question
+        assert outcome(True, *question) == outcome(False, *question), question
     assert is_untidy or sum(scans) > 30
 
 
@@ -159,15 +161,6 @@ def test_groups_beyond_the_budget_of_the_database_are_computed_by_the_client(mem
     rows = memory.collection("Rows")
     rows.put({"n": 1})
     assert (rows.where().group_by(rows.fields.n), scans) == ([{"n": 1}], [False])
-
-
-def test_a_server_that_does_not_know_reports_is_asked_once(url, monkeypatch):
-    monkeypatch.setattr(lookups, "_REPORT", " select pynori.report_of_a_later_version($report)")
-    with pynori.open(url) as db:
-        rows = db.collection("Rows")
-        rows.put({"at": "2024-05-01"})
-        assert rows.where().group_by(month=Month(rows.fields.at), n=Count()) == [{"month": 5, "n": 1}]
-        assert not db.backend.takes_reports
 
 
 def test_a_transaction_runs_again_only_if_its_report_has_changed(url):

@@ -194,7 +194,18 @@ def test_a_commit_respects_a_unique_field_that_is_declared_while_it_confirms(url
         db.transaction(function)
 
 
-def test_a_stamp_that_is_lost_on_its_way_gives_a_warning(url, monkeypatch):
+def test_queries_are_guarded_although_their_stamps_are_lost_and_a_scan_is_refused(url, monkeypatch):
     monkeypatch.setattr("pynori.http.handlers.queries.stamp_field", lambda stamp: b"")
-    with pynori.open(url) as db, pytest.warns(RuntimeWarning, match="proxy drops"):
-        db.transaction(lambda session: session.where("Items").count())
+    counts = []
+
+    def note_count(session):
+        counts.append(session.where("Items").count())
+        if len(counts) == 1:
+            other.collection("Items").put({})
+        session.put({"count": counts[-1]}, collection="Totals")
+
+    with pynori.open(url) as db, pynori.open(url) as other:
+        db.transaction(note_count)
+        assert counts == [0, 1]
+        with pytest.raises(pynori.errors.OperationFailed, match="proxy drops"):
+            db.transaction(lambda session: list(db.scan()))

@@ -96,7 +96,7 @@ def test_a_second_save_neither_repeats_an_increment_nor_drops_an_undo(db, cause,
         if is_stored:
             with pytest.raises(OutcomeNotKnown, match="earlier save") as raised:
                 session.save()
-            assert isinstance(raised.value, ConcurrencyError)  # as in version 0.3.0
+            assert isinstance(raised.value, ConcurrencyError)
             assert raised.value.document_id
         else:
             session.save()

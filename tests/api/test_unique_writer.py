@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import pickle
 import random
 import subprocess
 import sys
@@ -264,14 +263,6 @@ def test_a_failed_declaration_stops_only_the_writes_of_its_collection(db):
     db.delete_index("Unique/Items/sku")
     with pytest.raises(DuplicateValue):
         items.put({"sku": 1})
-
-
-def test_a_pickle_of_the_last_release_keeps_its_pending_declaration(tmp_path):
-    options = "cpynori.api.options\nOptions\n(tR"
-    connected = f"cpynori.api.backend\n_reconnected\n(V{tmp_path}\n{options}(l(VUsers\n(Vemail\nttatR"
-    users = pickle.loads(f"cpynori.api.collection\ncollection_of\n({connected}VUsers\ntR.".encode())
-    with closing(users.documents.database), pytest.raises(DuplicateValue):
-        users.put_many([{"email": "ada"}] * 2)
 
 
 def test_health_reports_a_rule_until_it_is_built_or_deleted(tmp_path, monkeypatch):

@@ -96,21 +96,13 @@ def test_a_body_that_the_node_does_not_keep_is_sent_again(url: str, monkeypatch,
         load(db)
 
 
-def test_a_server_without_the_route_is_asked_once(url: str, requests_of) -> None:
-    with pynori.open(url) as db:
-        routes = requests_of(db)
-        db.backend._stager._path += "-unknown"
-        load(db)
-        assert routes.count("bulk_docs/stage-unknown") == 1
-
-
 def test_a_staged_body_is_not_written_after_a_refused_transaction(url: str, requests_of) -> None:
     with pynori.open(url) as db:
         routes = requests_of(db)
         rows = db.collection("Rows", unique=["number"])
         with pytest.raises(DuplicateValue) as caught:
             rows.put_many([*ROWS[:3], ROWS[0], *ROWS[4:]])
-        assert routes.count("bulk_docs/stage") == 3  # The first only looks for the route.
+        assert routes.count("bulk_docs/stage") == 2
         assert caught.value.__notes__[-1].endswith("The first 2 rows are stored.")
         assert list(rows) == ROWS[:2]
 

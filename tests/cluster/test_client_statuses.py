@@ -31,7 +31,7 @@ def test_a_record_can_be_read_and_sent_back_while_a_node_is_drained(tmp_path):
 
         def are_drained():
             groups = server.ask("GET", "/databases", shards="true")["Databases"]
-            return [group["NodesTopology"]["Status"]["B"]["LastStatus"] for group in groups] == ["Drained"] * 2
+            return [group["NodesTopology"]["Status"]["B"].get("Detail") for group in groups] == ["Drained"] * 2
 
         wait_until(are_drained)
         status = server.ask("GET", "/databases", name=plain.name)["NodesTopology"]["Status"]["B"]

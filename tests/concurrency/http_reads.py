@@ -179,7 +179,6 @@ DATABASE_REPORTS = [
     "stats/detailed",
     "stats/essential",
     "collections/stats",
-    "collections/moves",
     "collections/stats/detailed",
     "healthcheck",
     "instances",

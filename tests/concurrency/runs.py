@@ -33,14 +33,12 @@ PUBLISHED = {
     "Connected.snapshot_delay",
     "Database.may_expire",
     "FacetResults._range_plans",
-    "Holder.guards_queries",
     "Index._covered",
     "Index._named",
     "IndexNames._lowered",
     "IndexPlans._compiled",
     "Job._reason",
     "Joined._known_etag",
-    "Joined.guards_queries",
     "Node.answer_ms",
     "Node.has_failed",
     "Node.ticket",
@@ -51,7 +49,6 @@ PUBLISHED = {
     "Router._used_ms",
     "RowResults._projector",
     "UniqueWrites._duties",
-    "ServerBackend.guards_queries",
     "_Asker.free",
 }
 

@@ -1,9 +1,5 @@
-"""An edit or an upsert of a joined process is one request, and is applied once whatever becomes of the holder.
+"""An edit or an upsert of a joined process is one request, and is applied once whatever becomes of the holder."""
 
-An old holder is imitated, unless PYNORI_OLD_RELEASE names a built checkout of version 0.3.0.
-"""
-
-import os
 import random
 import signal
 import subprocess
@@ -24,14 +20,6 @@ from pynori.embed.channel import Channel
 from tests.embed.compile import ENVIRONMENT
 
 Start = Callable[..., "subprocess.Popen[str]"]
-AS_OLD = """
-from pynori.embed import channel, holder
-send = channel.Channel.send
-channel.Channel.send = lambda self, *message: send(self, *message[:3])
-for name in ("commit", "edit", "upsert"):
-    del holder.COUNTED[name]
-holder.OF_GUEST -= {"ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule"}
-"""
 DIES = """
 execute = db.backend.execute
 def execute_and_die(batch):
@@ -79,16 +67,11 @@ def start(folder: Path) -> Iterator[Start]:
     """Returns a function that starts a process, which has opened the folder and run `setup`, and then runs `work`."""
     processes = []
 
-    def start_process(setup: str = "", work: str = "input()", is_old: bool = False) -> subprocess.Popen[str]:
-        environment = dict(ENVIRONMENT)
-        if is_old and (release := os.environ.get("PYNORI_OLD_RELEASE")):
-            environment["PYTHONPATH"] = f"{release}:{release}/ext"
-        elif is_old:
-            setup += AS_OLD
+    def start_process(setup: str = "", work: str = "input()") -> subprocess.Popen[str]:
         program = f"import os, sys, pynori\ndb = pynori.open('db')\n{setup}\nprint(flush=True)\n{work}"
         pipe = subprocess.PIPE
         process = subprocess.Popen(
-            [sys.executable, "-c", program], cwd=folder.parent, env=environment, stdin=pipe, stdout=pipe, text=True
+            [sys.executable, "-c", program], cwd=folder.parent, env=ENVIRONMENT, stdin=pipe, stdout=pipe, text=True
         )
         processes.append(process)
         assert process.stdout.readline() == "\n"
@@ -136,7 +119,7 @@ def test_a_call_is_one_request_and_one_commit(folder: Path, monkeypatch: pytest.
     ("name", "successor"),
     [
         *((name, "caller") for name in CALLS),
-        *((name, successor) for name in ("claim", "upsert") for successor in ("other", "old")),
+        *((name, "other") for name in ("claim", "upsert")),
     ],
 )
 def test_the_holder_is_killed_during_a_call(
@@ -147,18 +130,14 @@ def test_the_holder_is_killed_during_a_call(
     with pynori.open(folder) as db:
         etag = db.last_etag
         if successor != "caller":
-            before_reconnecting(monkeypatch, holder, lambda: start(is_old=successor == "old"))
-        if successor == "old" and is_stored:
-            with pytest.raises(errors.OutcomeNotKnown, match=r"^the write is stored"):
-                call(db.collection("Rows"))
-        else:
-            assert call(db.collection("Rows")) == result
+            before_reconnecting(monkeypatch, holder, start)
+        assert call(db.collection("Rows")) == result
         assert holder.wait(60) == -signal.SIGKILL and db.backend.is_local == (successor == "caller")
         assert values_in(db) == values and db.last_etag == etag + version_count
 
 
 @pytest.mark.parametrize("is_stored", [False, True])
-def test_an_old_successor_does_not_repeat_a_transaction(
+def test_the_next_holder_does_not_repeat_a_transaction(
     start: Start, folder: Path, monkeypatch: pytest.MonkeyPatch, is_stored: bool
 ) -> None:
     def add_count(session: Any) -> None:
@@ -166,19 +145,9 @@ def test_an_old_successor_does_not_repeat_a_transaction(
 
     holder = start(DIES.format(is_stored=is_stored))
     with pynori.open(folder) as db:
-        before_reconnecting(monkeypatch, holder, lambda: start(is_old=True))
+        before_reconnecting(monkeypatch, holder, start)
         db.transaction(add_count)
         assert holder.wait(60) == -signal.SIGKILL and values_in(db) == [2, 3, 4]
-
-
-def test_all_calls_work_with_an_old_holder(start: Start, folder: Path) -> None:
-    start(is_old=True)
-    with pynori.open(folder) as db:
-        rows = db.collection("Rows")
-        for call, result, values, _ in CALLS.values():
-            for n in (1, 2, 3):
-                rows.put({"name": f"row {n}", "n": n}, id=n)
-            assert call(rows) == result and values_in(db) == values
 
 
 def test_the_result_is_not_that_of_a_later_write(start: Start, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

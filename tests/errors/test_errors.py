@@ -75,7 +75,7 @@ def test_errors_are_pickled_and_printed_under_their_public_module() -> None:
     assert errors.DuplicateValue.__module__ == errors.UnknownFieldWarning.__module__ == "pynori.errors"
 
 
-def test_refusals_keep_the_numbers_of_0_3_0_and_of_the_writer() -> None:
+def test_refusals_keep_the_numbers_of_the_writer() -> None:
     refusals = [
         (number, refusal_name(SimpleNamespace(refusal=number)), kind) for number, kind in errors.REFUSALS.items()
     ]

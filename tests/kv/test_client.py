@@ -178,7 +178,7 @@ print(kv.get({prefix!r}).value, [each for each in sys.modules if each.startswith
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=2 * WAIT_SECONDS)
     loaded = sorted(re.findall(r"'([\w.]+)'", done.stdout))
     assert done.stdout.startswith("b'parent child'") and not done.stderr, done.stderr
-    assert loaded == ["pynori_core.cython_runtime", "pynori_core.released", "pynori_core.rpc"]
+    assert loaded == ["pynori_core.cython_runtime", "pynori_core.rpc"]
 
 
 def test_the_command_line(node: Node, prefix: bytes, dead_url: str) -> None:

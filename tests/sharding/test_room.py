@@ -1,17 +1,13 @@
 """A resharding puts its shards where they fit, and its copy leaves the serving database the space that it needs."""
 
-import json
 import os
 import shutil
-import threading
 from bisect import bisect_right
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 
 import pytest
 
-from pynori.errors import OperationFailed, RouteNotFound
-from pynori.http.core.missing_features import no_route
+from pynori.errors import OperationFailed
 from pynori.limits import MIB
 from pynori.server.sharding.room import NewShard, Room
 from pynori.sharding import bucket_sizes
@@ -140,34 +136,6 @@ def test_a_sample_of_many_rows_adds_up_to_their_number():
     weights = [weight for _, weight in bucket_sizes._sample(read, len(etags), etags[-1])]
     assert len(weights) <= bucket_sizes.ROWS_MAX
     assert sum(weights) == pytest.approx(len(etags), rel=0.02)
-
-
-class NodeWithoutPreviews(BaseHTTPRequestHandler):
-    """Refuses a preview as version 0.3.0 does, and begins any resharding."""
-
-    def do_GET(self):
-        self.respond(400, {"Type": RouteNotFound.wire_name, "Message": str(no_route("GET", self.path))})
-
-    def do_POST(self):
-        self.respond(200, {"OperationId": 1})
-
-    def respond(self, status, fields):
-        body = json.dumps(fields).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-
-def test_a_plan_on_an_old_node_asks_for_an_upgrade():
-    with HTTPServer(("127.0.0.1", 0), NodeWithoutPreviews) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        node = SimpleNamespace(url=f"http://127.0.0.1:{server.server_port}")
-        for options in (["--dry-run"], ["--node", "A"]):
-            code, output = command(node, "shard", "divide", "shop", 2, *options)
-            assert code and "Upgrade the node" in output and "prefix" not in output
-        assert command(node, "shard", "divide", "shop", 2, "--no-wait")[0] == 0
-        server.shutdown()
 
 
 def test_shards_are_packed_by_size_when_even_numbers_do_not_fit():

@@ -34,6 +34,7 @@ class Call:
     began: float
     path: bytes
     is_post: bool
+    has_user_agent: bool
     is_grpc: bool
     timeout: float
     status: int

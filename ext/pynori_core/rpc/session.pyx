@@ -62,6 +62,7 @@ cdef class Call:
     # What has arrived.
     cdef readonly bytes path
     cdef readonly bint is_post
+    cdef readonly bint has_user_agent
     cdef readonly bint is_grpc           # by its content type
     cdef readonly double timeout         # in seconds; -1: none; -2: malformed
     cdef readonly int status             # grpc-status; -1: none yet
@@ -447,6 +448,8 @@ cdef int on_header(
     elif equals(name, name_size, b"content-type", 12):
         call.is_grpc = begins(value, size, b"application/grpc", 16) and (
             size == 16 or value[16] == c";" or begins(value + 16, size - 16, b"+proto", 6))
+    elif equals(name, name_size, b"user-agent", 10):
+        call.has_user_agent = True
     elif equals(name, name_size, b"grpc-timeout", 12):
         call.timeout = seconds_of(value, size)
     elif equals(name, name_size, b"grpc-status", 11):

@@ -160,7 +160,7 @@ class CurrentForm:
 def report_missed_name(kind: Any, message: str) -> None:
     """Report a query that misses a value under another name, by raising InvalidQuery if the class uses `Formerly`.
 
-    A class that has only aliases gets a warning, since version 0.3.0 runs its queries.
+    A class that has only aliases gets a warning, since its documents need not have the other names.
     """
     family = (shape for base in shapes_within(kind) for shape in base.family())
     if any(field.former_names for shape in family for field in shape.fields):

@@ -24,7 +24,7 @@ from pynori.api.values import decode_with_texts, registered
 class MarkWriter:
     """Turns the instances of one visit into dicts.
 
-    `Collection.migrate` does not set `marks_all`, so that documents without marks keep the form of version 0.3.0.
+    `Collection.migrate` does not set `marks_all`, so that a document without marks gets none.
     """
 
     def __init__(self, marks_all: bool) -> None:

@@ -18,7 +18,6 @@ from pynori.api.document import is_due
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.api.results import read_answer, received
-from pynori.errors import InvalidArgument
 from pynori.runtime.time.clock import DeletionClock
 
 Entry = tuple[str, int]  # a key, and the size of its document
@@ -47,12 +46,7 @@ class Source:
     def _list_conflicts(self, collection: str) -> Iterator[Entry]:
         operations = self.database.backend.operations
         for skip in count(0, _CHUNK_ENTRIES):
-            try:
-                ids = operations.conflicted_ids(skip, _CHUNK_ENTRIES)
-            except InvalidArgument as error:
-                if "does not support 'conflicted_ids'" not in error.message:  # from a holder of version 0.3.0
-                    raise
-                return
+            ids = operations.conflicted_ids(skip, _CHUNK_ENTRIES)
             for id in ids:
                 if any(folded(name) == folded(collection) for *_, name in operations.conflict_versions(id)):
                     yield folded(id), 0

@@ -5,7 +5,7 @@ Its reads are recorded for the commit, and its writes are refused, since they wo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import NoReturn
 
 from pynori.api.connected import Connected, Running, running_transactions
@@ -14,17 +14,19 @@ from pynori.api.expiries import Expiries
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
 from pynori.api.values import decode_with_texts
+from pynori.documents.guards import QueryGuard
 from pynori.errors import InvalidArgument
 
 
 class _NoticedQueries(QueryGuards):
-    """Notices every query and scan, also on a database that cannot guard them."""
+    """Notices every query and scan."""
 
     has_queried = False
 
-    def note_stamp(self, stamp: str) -> bool:
-        self.has_queried = True
-        return super().note_stamp(stamp)
+    def add(self, guards: Iterable[QueryGuard]) -> None:
+        added = list(guards)
+        self.has_queried |= bool(added)
+        super().add(added)
 
 
 class Supervision(Running):

@@ -1,7 +1,8 @@
 """Has the writer update, claim or delete the matches of a condition (`api/edits.py`).
 
-The writer declines a document on which Python and RQL could disagree, or which may belong to another class. An edit is
-all or nothing, so one that covers all candidates needs none of the checks that `Selection` otherwise makes beforehand.
+The writer declines a document for which it is not sure of Python's result, or which may belong to another class. An
+edit is all or nothing, so one that covers all candidates needs none of the checks that `Selection` otherwise makes
+beforehand.
 """
 
 from __future__ import annotations

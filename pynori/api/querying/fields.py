@@ -332,9 +332,6 @@ class Removal(Computed):
         return [source for item, source in pairs if not self._test.accepts(item)]
 
 
-_Removal = Removal  # the name in the pickles of version 0.3.0
-
-
 def _appended(held: Any, items: tuple[Any, ...]) -> Any:
     return _like(held, [*_items(held), *items])
 

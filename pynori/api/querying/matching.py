@@ -40,7 +40,7 @@ from pynori.api.querying.bound_patterns import cached_bounds
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.edit_plans import filter_plan
-from pynori.api.querying.lookups import EVERYTHING, FILTER_FUNCTION, SELECT_IDS, Lookup
+from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
@@ -170,11 +170,9 @@ class Matching(Generic[T]):
             return Answer([])
         try:
             return self._answer_to(*self.query_for(lookup))
-        except InvalidQuery as error:
+        except InvalidQuery:
             if lookup.filter is None:
                 raise
-            if FILTER_FUNCTION in error.message:  # Version 0.3.0 does not know it.
-                self.documents.database.backend.takes_filters = False
         self._has_lost_filter = True
         return self.ask(replace(lookup, filter=None))
 
@@ -279,7 +277,7 @@ class Matching(Generic[T]):
     def filter_for(self, condition: Condition) -> FilterPlan | None:
         """Return the filter for a condition, or None if the engine cannot evaluate it."""
         documents = self.documents
-        if documents.name[:1] in ("", "@") or not documents.database.backend.takes_filters:
+        if documents.name[:1] in ("", "@"):
             return None
         try:
             return filter_plan(documents.model, condition)

@@ -9,8 +9,7 @@ only if it turns out to need another index, or if the moment is lost, as in a fa
 refuses to hold a moment, the call waits for up to its timeout. The time that it spends reading does not count.
 
 A sharded database has a moment for each shard. Its stamp is a list, with spaces between those of the shards that the
-query has read, or a digest of a long list. Version 0.3.0 sends no stamps and holds no moments, so each query then has a
-moment of its own.
+query has read, or a digest of a long list.
 """
 
 from __future__ import annotations
@@ -101,14 +100,12 @@ class OneMoment:
 
     def _run_on_held_moment(self, read: Callable[[], T]) -> T:
         self._new_guards = []
-        self._stamp = ""  # in case the database holds no moments
         self._held_id = self._hold()
         try:
             return read()
         finally:
-            if self._held_id:
-                with suppress(PynoriError):  # the database then releases it after a while
-                    self._backend.release_moment(self._held_id)
+            with suppress(PynoriError):  # the database then releases it after a while
+                self._backend.release_moment(self._held_id)
 
     def _hold(self) -> str:
         """Ask the database to hold a moment until it does, and return its id. Raises RequestTimeout."""
@@ -142,7 +139,7 @@ class OneMoment:
             except PreconditionFailed as error:
                 self._queries[text] = query
                 raise _OtherMoment(error.message) from error
-            if self._guards is not None and self._guards.is_supported():
+            if self._guards is not None:
                 self._new_guards.append(guard_of(query, response, ""))
             return response
         return self._accept(text, query, *self._backend.ask_stamped(query, self._is_latest))
@@ -159,7 +156,7 @@ class OneMoment:
     def _accept(self, text: str, query: Query, response: Response, stamp: str) -> Response:
         """Return a response, unless it is of other documents than the earlier ones."""
         self.may_expire = not stamp.endswith(NOTHING_EXPIRES)
-        if self._guards is not None and self._guards.note_stamp(stamp):
+        if self._guards is not None:
             self._new_guards.append(guard_of(query, response, stamp))
         self._queries[text] = query
         if self._stamp is None:

@@ -223,26 +223,6 @@ class FieldPath:
         holder, _, name = self.title.rpartition(".")
         return bool(holder) and name.capitalize() in SIZE_NAMES
 
-    def sizes_in_rql(self, record: Any) -> list[int]:
-        """Return the sizes that RQL would find at this path in an object, wherever `values_of` finds a missing key."""
-        holders = [record]
-        for step in self.steps[:-1]:
-            holders = _members(holders, step)
-        leading, _, name = self.steps[-1].name.rpartition(".")
-        if leading:
-            holders = _members(holders, _key_step(leading))
-        sizes = []
-        for holder in holders:
-            if isinstance(holder, dict):
-                is_missing = name not in holder
-            elif isinstance(holder, LISTS):
-                is_missing = name not in SIZE_NAMES and not any(_may_have(item, _key_step(name)) for item in holder)
-            else:
-                is_missing = name not in SIZE_NAMES and isinstance(holder, str)
-            if is_missing:
-                sizes.append(len(holder))
-        return sizes
-
     # ---- values
 
     def values_of(self, record: Any) -> list[Any]:

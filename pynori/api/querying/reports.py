@@ -31,7 +31,7 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rql import ALWAYS
 from pynori.api.querying.shared_paths import shared_child, shared_root
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
-from pynori.documents.scan_plans import DOCUMENT, ONE, REPORT_FUNCTION, Objects, ScanPlan, Tree, unpacked
+from pynori.documents.scan_plans import DOCUMENT, ONE, Objects, ScanPlan, Tree, unpacked
 from pynori.errors import InvalidQuery, LimitExceeded, Overloaded
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.builtin import Builtin
@@ -52,23 +52,18 @@ _decode_result = msgspec.json.Decoder(_Result).decode
 
 def scanned_groups(matching: Matching[Any], grouping: Grouping) -> Groups | None:
     """Return the groups of the matches, or None if their objects have to be read."""
-    backend = matching.documents.database.backend
-    filter = matching.filter_for(matching.condition) if backend.takes_reports else None
+    filter = matching.filter_for(matching.condition)
     if filter is None:
         return None
-    try:
-        with suppress(NeedsClient, LimitExceeded, Overloaded):
-            report = _Report(grouping, matching.documents.model.id_attribute)
-            # An index leaves out the archived documents.
-            has_index = matching.upper is not ALWAYS
-            documents_max = _documents_worth_scanning(matching) if has_index else None
-            report.plan.objects = Objects(_json(filter.where), _json(filter.type), has_index, documents_max)
-            results = matching.ask(Lookup(ALWAYS, report=report.text())).results
-            are_many = len(results) > _LOOP_GROUPS_MAX
-            return run_blocking(report.groups_in, results) if are_many else report.groups_in(results)
-    except InvalidQuery as error:
-        if REPORT_FUNCTION in error.message:  # Version 0.3.0 does not know it.
-            backend.takes_reports = False
+    with suppress(NeedsClient, LimitExceeded, Overloaded, InvalidQuery):
+        report = _Report(grouping, matching.documents.model.id_attribute)
+        # An index leaves out the archived documents.
+        has_index = matching.upper is not ALWAYS
+        documents_max = _documents_worth_scanning(matching) if has_index else None
+        report.plan.objects = Objects(_json(filter.where), _json(filter.type), has_index, documents_max)
+        results = matching.ask(Lookup(ALWAYS, report=report.text())).results
+        are_many = len(results) > _LOOP_GROUPS_MAX
+        return run_blocking(report.groups_in, results) if are_many else report.groups_in(results)
     return None
 
 

@@ -45,12 +45,10 @@ from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.hybrid import WordSearch, fused_rows
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
-from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.needed_fields import tests_subclass
-from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.projection import (
@@ -80,7 +78,6 @@ from pynori.errors import (
 )
 
 T = TypeVar("T")
-_Query = Criteria  # the name in the pickles of version 0.3.0
 _fits = attrgetter("fits")
 
 
@@ -206,7 +203,7 @@ class Selection(Generic[T]):
         """Create the `Matching` for one operation, with the selection's conditions, `more`, and those of a session's
         hooks.
 
-        With `writes`, refuse an ambiguous condition (`list_guard.py`), and read only current data.
+        With `writes`, read only current data.
         """
         documents, options = self._documents, self._documents.database.options
         if writes and self._query.shard_context and not self._query.conditions:
@@ -215,8 +212,6 @@ class Selection(Generic[T]):
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
-        if writes:
-            condition = unambiguous(documents, condition, options, self._query.shard_context)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
         is_for_write = writes or (self._scope is not None and options.cluster_wide)
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
@@ -536,8 +531,6 @@ class Selection(Generic[T]):
         matching, database = self._matching(writes=True), self._documents.database
         self._check_classes(matching)
         self._check_page(matching)
-        if self._query.is_paged:
-            refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if self._scope is not None:
             records = self._tracked(matching, self._query.limit, self._refuse_sibling)
             for record in records:

@@ -41,6 +41,7 @@ from pynori.http.connection.unsecured import LocalUsers, OwnNames
 from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, NOBODY, Permission
 from pynori.http.core.audit import address_of
+from pynori.http.core.hello import HELLO_LINE
 from pynori.http.core.idempotency import IdempotentRequests
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
@@ -84,9 +85,11 @@ URGENT_STARTS = (
     *(f"{method} {path}".encode() for method in ("GET", "HEAD") for path in (CHANNEL_PATH, *PROBE_PATHS)),
     b"OPTIONS / ",
 )
-OVERLOADED = (
-    status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"
-    b"Raven-Server-Version: %b\r\n\r\n" % SERVER_VERSION.encode("ascii")
+OVERLOADED = status_line(
+    503
+) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\nRaven-Server-Version: %b\r\n%b\r\n" % (
+    SERVER_VERSION.encode("ascii"),
+    HELLO_LINE,
 )
 
 
@@ -414,6 +417,7 @@ class Listener:
         if head is None:
             date = format_datetime(self._clock.now(), usegmt=True)
             head = status_line(status) + f"Date: {date}\r\nRaven-Server-Version: {SERVER_VERSION}\r\n".encode("ascii")
+            head += HELLO_LINE
             self._heads[status, b""] = head
         return head
 

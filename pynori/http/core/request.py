@@ -64,11 +64,13 @@ from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
+from pynori.http.core.hello import END_MARK_NAME, HELLO_NAME, OWN_HELLO, check_client
 from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, hash_request
 from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
+from pynori.protocol.fields import cluster_id_in
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -184,6 +186,9 @@ class Route:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
                 return line.follow(partial(self.call, request, is_admitted=True))
+        hello = request.fields.get(HELLO_NAME)
+        if hello != OWN_HELLO and (hello is not None or END_MARK_NAME in request.fields):
+            check_client(request.method, request.path, request.fields)
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
         if CLUSTER in request.fields:
@@ -363,7 +368,7 @@ class Route:
 
 def _refuse_other_cluster(request: Request) -> None:
     """Raise DatabaseDoesNotExist if a request is meant for a database of another cluster."""
-    if request.fields[CLUSTER] == request.listener.server.state.topology_id.encode():
+    if cluster_id_in(request.fields[CLUSTER]) == request.listener.server.state.topology_id.encode():
         return
     name = request.text("name") if request.route.path == "/topology" else request.database_name
     if name:

@@ -8,7 +8,6 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from pynori.cluster.commands.levels import Feature
 from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
@@ -106,10 +105,3 @@ async def preview(request: Request) -> Response:
                 return json_response({"Results": [shortened(document.json) for document in scan]})
 
     return await asyncio.to_thread(read)
-
-
-async def move_support(request: Request) -> Response:
-    """Return whether all nodes can move documents to another collection, which a rename needs."""
-    state = request.server.state
-    is_supported = state.were_all_upgraded(Feature.COLLECTION_MOVES) or await state.supports(Feature.COLLECTION_MOVES)
-    return json_response({"Supported": is_supported})

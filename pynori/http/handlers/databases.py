@@ -440,8 +440,7 @@ def nodes_topology(request: Request, known: Topology) -> dict[str, Any]:
 
     def status(tag: str) -> dict[str, Any]:
         detail = "NotResponding" if tag in away else known.statuses.get(tag, "Ok")
-        # Only Pynori's command line asks for `shards`, and that of version 0.3.0 reads the detail in `LastStatus`.
-        shown = detail if request.flag("shards") else database_topology.status_for_clients(detail)
+        shown = database_topology.status_for_clients(detail)
         more = {} if shown == detail else {"Detail": detail}
         return {"LastStatus": shown, "LastError": known.reasons.get(tag), **more}
 

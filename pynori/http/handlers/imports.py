@@ -13,7 +13,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.sharding import plain_name
-from pynori.errors import InvalidArgument, PynoriError, StorageFailed
+from pynori.errors import FileIsDump, InvalidArgument, PynoriError, StorageFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import read_ahead
@@ -24,7 +24,7 @@ from pynori.importer.preview import describe, preview
 from pynori.importer.reader import open_reader
 from pynori.importer.rejected import Rejection
 from pynori.importer.resume import Place, digest
-from pynori.importer.rows import BrokenFile
+from pynori.importer.rows import BrokenFile, DumpFile
 from pynori.importer.run import Counts, run_import
 from pynori.importer.source import PulledStream, Source
 from pynori.letters import to_lower
@@ -110,6 +110,8 @@ class Upload:
                     self.rejected.close()
                     return json_response(preview(reader, self._target, place))
                 run_import(reader, self._target, place, self, self.counts)
+        except DumpFile as error:
+            raise FileIsDump(str(error)) from None
         except BrokenFile as error:
             stored = (
                 f"; {self.counts.stored} documents are stored, and importing the corrected file will not duplicate them"

@@ -19,6 +19,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.letters import to_lower
+from pynori.protocol.hello import PROTOCOL
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
 from pynori.server.databases.open_database import OpenDatabase
@@ -32,6 +33,7 @@ BUILD = {
     "CommitHash": "",
     "FullVersion": f"{SERVER_VERSION}-pynori",
     "PynoriVersion": pynori.__version__,
+    "PynoriProtocol": PROTOCOL,
 }
 BUILD_BODY = encode_json(BUILD)
 # Some programs do not start until `Id` and `LicensedTo` are set.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, HERE, Rules
+from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules
 
 RULES: Rules = {
     "DELETE /admin/analyzers": DEFINITION,
@@ -29,7 +29,6 @@ RULES: Rules = {
     "DELETE /admin/timeseries/policy": DEFINITION,
     "PUT /admin/timeseries/policy": DEFINITION,
     "GET /analyzers": ANY_SHARD,
-    "GET /collections/moves": HERE,
     "GET /configuration/client": ANY_SHARD,
     "GET /data-archival/config": ANY_SHARD,
     "GET /definition": ANY_SHARD,

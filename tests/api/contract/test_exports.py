@@ -101,7 +101,7 @@ def test_an_export_has_the_latest_versions_in_the_order_of_its_rows(db: pynori.D
 
 @pytest.mark.parametrize("connect", ["sharded"], indirect=True)
 def test_a_shard_that_sends_no_columns_makes_the_response_json(db: pynori.Database, nodes, monkeypatch) -> None:
-    """One shard ignores the offer, as version 0.3.0 does. The exports that the others have begun must end."""
+    """One shard declines the offer. The exports that the others have begun must end."""
     db.collection("Items").put_many({"name": "x" * 100_000} for _ in range(40))
     knows_columns = iter([True, False, True])
     monkeypatch.setattr(columnar, "offers_columns", lambda request: next(knows_columns))

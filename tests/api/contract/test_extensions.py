@@ -11,7 +11,6 @@ import pytest
 
 import pynori
 from pynori import errors
-from pynori.client import series_json
 from tests.api.shop import Product
 
 
@@ -112,9 +111,7 @@ def test_backup_and_restore(db: pynori.Database, tmp_path: Path) -> None:
         pynori.restore(tmp_path / "backups", db.backend.location)
 
 
-def test_series_travel_as_arrays(db: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(series_json, "entries_of")
-    monkeypatch.delattr(series_json, "arrays_of")
+def test_series_travel_as_arrays(db: pynori.Database) -> None:
     rooms = db.collection("Rooms")
     series = rooms.series(rooms.put({}), "Climate")
     times, values = np.datetime64("1969-12-31T23:59:59", "ms") + np.arange(70_000), np.arange(140_000).reshape(-1, 2)

@@ -31,7 +31,8 @@ def test_later_pages_are_not_newer_than_the_first(db: pynori.Database, monkeypat
             accounts.put({"open": True, "balance": -amount}, id=ids[-amount], batch=batch)
 
     backend = db.connected.backend
-    backend.takes_reports = False  # A report would be a single request.
+    # A report would be a single request.
+    monkeypatch.setattr("pynori.api.querying.summaries.scanned_groups", lambda *_: None)
     ask_stamped = backend.ask_stamped
 
     def ask_then_transfer(*arguments):

@@ -8,7 +8,6 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.api import precedence
-from pynori.cluster.state import ClusterState
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import PrecedenceQueue
 from pynori.errors import DuplicateValue
@@ -144,16 +143,3 @@ def test_a_commit_on_shards_notices_one_that_has_only_locked(db, nodes, monkeypa
     with ThreadPoolExecutor(2) as callers:
         list(callers.map(take_seat, ids))
     assert sorted(db.get(id)["number"] for id in ids) == [0, 1]
-
-
-@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
-def test_shards_beside_an_older_node_guard_documents_without_precedence(db, monkeypatch):
-    monkeypatch.setattr(ClusterState, "nodes_below", lambda state, level: ["C"])
-
-    def guards_queries():
-        db.transaction(lambda session: session.where("Seats").count())
-        return db.backend.guards_queries
-
-    wait_until(lambda: not guards_queries())
-    assert not db.backend.take_precedence(PrecedenceRequest(0, 0))
-    test_a_count_guards_what_it_has_counted(db)

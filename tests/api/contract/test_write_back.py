@@ -104,7 +104,7 @@ def test_a_write_back_is_repeated_after_a_failure(memory, monkeypatch, outcome):
     rows = store(memory, *['"stock":9'] * 3)
     results = read(rows)
     frame = results.to_pandas().assign(stock=7)
-    write = type(memory.connected).write_if_free
+    write = type(memory.connected).write
 
     def fail_at_second_row(database, transaction):
         if transaction.commands[0].id == "rows/1":
@@ -115,7 +115,7 @@ def test_a_write_back_is_repeated_after_a_failure(memory, monkeypatch, outcome):
 
     with monkeypatch.context() as patch:
         patch.setattr(pynori.limits, "PUT_MANY_DOCUMENTS", 1)
-        patch.setattr(type(memory.connected), "write_if_free", fail_at_second_row)
+        patch.setattr(type(memory.connected), "write", fail_at_second_row)
         with pytest.raises((errors.InvalidArgument, KeyboardInterrupt)):
             rows.put_many(frame, id="id", original=results)
     if outcome == "refused":

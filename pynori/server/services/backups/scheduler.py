@@ -29,7 +29,7 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
-from pynori.errors import OperationFailed
+from pynori.errors import BackupIsRunning
 from pynori.letters import to_lower
 from pynori.parts.runner import Host, Task, TaskRunner
 from pynori.runtime.reporting import log
@@ -123,10 +123,10 @@ class Backups(Service):
         return run
 
     def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool]) -> Run:
-        """Start a run of a backup task. Raise OperationFailed if the task is already running."""
+        """Start a run of a backup task. Raise BackupIsRunning if the task is already running."""
         key = self._key(opened.name, plan.id)
         if key in self._runs:
-            raise OperationFailed(
+            raise BackupIsRunning(
                 f"the backup '{plan.name}' is already running, as operation {self._runs[key].operation.id}"
             )
         self._runs[key] = run = Run(self._node, opened, plan.configuration, wanted, plan)

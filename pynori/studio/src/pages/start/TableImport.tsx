@@ -245,7 +245,7 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
   const answer = usePreview(path, file, importDrafts.has(file) || sheets.length ? undefined : clearOptions);
   const error = answer.error ?? answer.value?.Error ?? refusal ?? answer.value?.Refusal;
   useEffect(() => {
-    if (answer.error?.startsWith("this is a RavenDB dump")) onDump();
+    if (answer.headers?.get("Pynori-Error") === "file_is_dump") onDump();
   }, [answer]);
   useEffect(() => {
     setImported(undefined);

@@ -1,9 +1,4 @@
-"""The two protocols by which a client takes a lock.
-
-`QueuedLock` waits in the shard's queue. `PolledLock` is for clusters with a node of version 0.2.0, which has no queues.
-In both, the lock is a key with a TTL, so holders that use different protocols still exclude each other. An object of
-either class serves for a single acquisition.
-"""
+"""Takes, renews and releases a lock through the queue of its shard. An object serves for a single acquisition."""
 
 from __future__ import annotations
 
@@ -14,16 +9,14 @@ from typing import NamedTuple
 
 from pynori_core.rpc import now
 
-from pynori.errors import HistoryGone, LockLost, PreconditionFailed, PynoriError, UpgradeRequired
+from pynori.errors import LockLost, PynoriError
 from pynori.kv.renewal import RENEWALS_PER_TTL
 from pynori.kv.retries import Attempts
 from pynori.kv.routing import Router
-from pynori.kv.streams import AsyncWatch
 from pynori.kv.values import ttl_ms
 from pynori.rpc import messages, methods
 from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import LockRequest, LockResponse
-from pynori.rpc.names import fencing_token
 from pynori.rpc.status import RpcError
 from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.rand import SystemRand
@@ -62,16 +55,13 @@ class QueuedLock:
         self._has_slot = False
 
     async def take(self, deadline: float | None) -> Grant | None:
-        """Wait for the lock until the deadline. Raise UpgradeRequired if the cluster has no queues."""
+        """Wait for the lock until the deadline."""
         may_wait = deadline is None or now() < deadline
         grant = None
         leave_s = _LEAVE_S  # how long to try to leave the queue if the lock is not granted; 0: not at all
         try:
             grant = await self._wait(inf if deadline is None else deadline, may_wait)
             leave_s = min(self._router.timeout_s, self._claim.ttl_s) if may_wait else 0
-        except UpgradeRequired:
-            leave_s = 0
-            raise
         finally:
             if self._has_slot:
                 self._router.lock_slots.release()
@@ -138,61 +128,3 @@ class QueuedLock:
         request = messages.UnlockRequest(claim.namespace, claim.key, self._holder, self._router.idempotency_key())
         attempts = Attempts(timeout_s, is_write=True)
         return (await self._router.call(methods.UNLOCK, request, self._routing_key, attempts)).held
-
-
-class PolledLock:
-    """Takes a lock with a put that requires the key to be absent. A release wakes all waiters, and any may win."""
-
-    def __init__(self, router: Router, claim: Claim) -> None:
-        self._router = router
-        self._claim = claim
-        self._version = messages.Version()
-
-    async def take(self, deadline: float | None) -> Grant | None:
-        ttl_s = self._claim.ttl_s
-        while (grant := await self._try()) is None:
-            if deadline is not None and now() >= deadline:
-                return None
-            await self._until_free(ttl_s if deadline is None else min(deadline - now(), ttl_s))
-        return grant
-
-    async def _try(self) -> Grant | None:
-        """Create the lock's key, or return None if it exists. The empty version makes `renew` require its absence."""
-        self._version = messages.Version()
-        sent_at = now()
-        try:
-            await self.renew(self._router.timeout_s)
-            token = fencing_token(self._version.term, self._version.index)
-            if now() - sent_at > self._claim.ttl_s / 2:  # retries have used up much of its time
-                sent_at = now()
-                await self.renew(self._router.timeout_s)
-        except PreconditionFailed:
-            return None
-        return Grant(token, sent_at)
-
-    async def _until_free(self, timeout_s: float) -> None:
-        """Wait until the lock's key is deleted or has expired, for at most `timeout_s`."""
-        key = self._claim.key
-        with suppress(TimeoutError, HistoryGone):
-            async with timeouts.timeout(timeout_s), AsyncWatch(self._router, messages.WatchRequest(key)) as watch:
-                attempts = Attempts(self._router.timeout_s, is_write=False)
-                current = await self._router.call(methods.GET, messages.GetRequest(key), key, attempts)
-                if current.version is not None:
-                    async for event in watch:
-                        if event.value is None:
-                            return
-
-    async def renew(self, timeout_s: float) -> None:
-        """Put the key with a new TTL, on the condition that it still has the version that this holder wrote last."""
-        _, key, value, ttl_s = self._claim
-        request = messages.PutRequest(key, value, ttl_ms(ttl_s), self._router.idempotency_key(), self._version)
-        response = await self._router.call(methods.PUT, request, key, Attempts(timeout_s, is_write=True))
-        self._version = response.version or messages.Version()
-
-    async def release(self, timeout_s: float) -> bool:
-        request = messages.DeleteRequest(self._claim.key, self._router.idempotency_key(), self._version)
-        try:
-            await self._router.call(methods.DELETE, request, request.key, Attempts(timeout_s, is_write=True))
-        except PreconditionFailed:
-            return False
-        return True

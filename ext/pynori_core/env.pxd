@@ -1,3 +1,0 @@
-"""`pynori_core.env` as it was first released: a part of `pynori_core.storage` now."""
-
-from pynori_core.storage cimport *

@@ -1,3 +1,0 @@
-"""`pynori_core.reads` as it was first released: a part of `pynori_core.documents` now."""
-
-from pynori_core.documents cimport *

@@ -1,3 +1,0 @@
-"""`pynori_core.writes` as it was first released: a part of `pynori_core.writer` now."""
-
-from pynori_core.writer cimport *
