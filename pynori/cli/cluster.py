@@ -258,6 +258,8 @@ def _reached(status: Any) -> str:
     """Describe whether the asked node reaches another one and, if not, for how long it has not."""
     if status and status.get("Connected"):
         return "reached"
+    if status and status.get("HasOtherProtocol"):
+        return f"refused: {status['ErrorDetails']}"
     since = status.get("SilentForMs") if status else None
     description = "not reached" if since is None else f"not reached for {since / 1_000:.0f} s"
     return description + _others(status.get("Gossip") if status else None)

@@ -56,8 +56,6 @@ Fetched = ForeignDocument | ForeignConflict | None
 class Neighbours(Protocol):
     """The other shards, as one instance of a shard reaches them. Belongs to the event loop."""
 
-    has_old_nodes: bool  # Some node has version 0.3.0, and cannot guard queries. Any thread may read it.
-
     @property
     def holds(self) -> Holds:
         """A function that tells whether this shard holds an id. Its results never change. Any thread may call it."""

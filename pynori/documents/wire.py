@@ -32,8 +32,6 @@ CLUSTER_FIELD = "Pynori-Cluster"
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 # A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
 CHECKED_MODE = "ClusterWideChecked"
-LEVELS_UNKNOWN = "this node does not know whether all have it"  # ends such a refusal if another node may take the mode
-DELETED_MEANWHILE = "its database was deleted meanwhile"  # in the error of a checked batch that cannot be settled
 SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for the outcome of its first request
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
 STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body

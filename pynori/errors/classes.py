@@ -640,12 +640,6 @@ class NamedDatabaseDoesNotExist(OperationFailed):
         self.name = name
 
 
-class UpgradeRequired(OperationFailed):
-    """A call of the key-value service needs a later version than some node runs."""
-
-    code = "upgrade_required"
-
-
 class NoEmbeddingModel(InvalidQuery, OperationFailed):
     """A string has to become a vector, but the server or the folder's holder has no model."""
 

@@ -60,7 +60,7 @@ class IndexRecord:
         return definition
 
     def _locked(self, name: str) -> Mapping[str, Any] | None:
-        """Return the stored definition if it is locked. It may lack fields that earlier releases did not fill in.
+        """Return the stored definition if it is locked. It may lack fields that a deployment fills in.
 
         Applications deploy the definition of a locked index again, and any difference would be an error.
         """
@@ -106,10 +106,7 @@ class IndexRecord:
 
     async def delete(self, name: str) -> bool:
         """Delete an index of this name; returns whether one was deleted. Raises IndexNotDeleted when it is locked."""
-        # Version 2 of the command respects locks, which automatic indexes do not have. Use version 1 for those, because
-        # a node deletes them on its own, even in a cluster with nodes that know only that version.
-        _, automatic = self._definitions.index_tables(self._database)
-        _, was_deleted = await self._change("index.delete", 1 if name in automatic else 2, name=name)
+        _, was_deleted = await self._change("index.delete", 2, name=name)
         return bool(was_deleted)
 
     async def note_rolled(self, name: str, node: str) -> None:

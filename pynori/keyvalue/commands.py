@@ -162,7 +162,7 @@ class ScanQuery(_Query, tag=2):
 class ChangesQuery(_Query, tag=3):
     """Asks for the changes to keys with `prefix` after the log index `after`.
 
-    If `term` is not 0, the entry at `after` must have that term. Version 0.2.0 ignores the term.
+    If `term` is not 0, the entry at `after` must have that term.
     """
 
     after: Number

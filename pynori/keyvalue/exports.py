@@ -53,16 +53,15 @@ class Export:
 class Restore:
     """A running restore. It loads the parts next to the shard's current keys, and switches to them with one entry.
 
-    `read` is called for each part, with a callback that takes the part, or None at the end. With `forgets`, the shard's
-    idempotency keys are dropped too.
+    `read` is called for each part, with a callback that takes the part, or None at the end. The shard's idempotency
+    keys are dropped too, so that undone writes can be repeated.
     """
 
     def __init__(
         self, engine: Engine, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
-        done: Callable[[PynoriError | None], object], forgets: bool,
+        done: Callable[[PynoriError | None], object],
     ) -> None:  # fmt: skip
         self._engine, self._shard, self._read, self._done = engine, shard, read, done
-        self._forgets = forgets
         self._first_index = 0  # the index of the restore's first entry, which identifies it in all later ones
 
     def start(self) -> None:
@@ -91,8 +90,7 @@ class Restore:
     def _load_part(self, part: bytes | None) -> None:
         """Validate and load the next part, or switch to the loaded keys if `part` is None."""
         if part is None:
-            option = commands.FORGET if self._forgets else b""
-            self._submit(commands.FINISH_RESTORE, option, lambda index: self._finish())
+            self._submit(commands.FINISH_RESTORE, commands.FORGET, lambda index: self._finish())
             return
         try:
             check_part(part, self._shard, len(self._engine.groups))

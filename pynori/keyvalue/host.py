@@ -133,9 +133,9 @@ class Host:
         """Report how far the free space is above the level at which puts are refused. Less space means shorter logs."""
         self._control.retention.spare_bytes = size_bytes
 
-    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
+    def identify(self, cluster_id: str, histories: Mapping[int, int] | None = None) -> None:
         """Refuse the resume tokens of other clusters and of earlier histories of shards, as `Tokens.identify` says."""
-        self._control.watches.identify(cluster_id, marks_tokens, histories or {})
+        self._control.watches.identify(cluster_id, histories or {})
 
     def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
         """Set the function that reads use to wait for a current placement (see `used_shards.py`).

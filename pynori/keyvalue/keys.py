@@ -181,14 +181,13 @@ class Keys:
 
     def restore(
         self, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
-        done: Callable[[PynoriError | None], object], forgets: bool = False,
+        done: Callable[[PynoriError | None], object],
     ) -> None:  # fmt: skip
         """Replace the keys of a shard, which must exist, with those of an export.
 
-        `read` is called for each part, with a callback that takes the part, or None at the end. `forgets` also drops
-        the shard's idempotency keys, so that undone writes can be repeated. That needs format 2.
+        `read` is called for each part, with a callback that takes the part, or None at the end.
         """
-        Restore(self._node.engine, shard, read, done, forgets).start()
+        Restore(self._node.engine, shard, read, done).start()
 
 
 def _changed(outcome: bytes) -> Result | PynoriError:

@@ -115,7 +115,7 @@ class AskLogs(_Message, tag=11):
 
     question: Number
     shards: list[Number]
-    waiting: list[Number] = []  # the shards that wait for the sender's lost files; older nodes do not say
+    waiting: list[Number] = []  # the shards that wait for the sender's lost files
 
 
 class Logs(_Message, tag=12):
@@ -123,7 +123,7 @@ class Logs(_Message, tag=12):
 
     question: Number
     rows: list[tuple[Number, Number, Number, Number, list[Number]]]
-    lost: list[Number] = []  # the shards among them whose replicas the sender has lost; older nodes do not say
+    lost: list[Number] = []  # the shards among them whose replicas the sender has lost
 
 
 class Poll(_Message, tag=13):

@@ -2,8 +2,8 @@
 
 A token covers one shard or all, and has a *position*, a log index, for each. Log indexes mean nothing in another
 cluster, or after a shard has lost its majority and begun a new *history*. A token therefore also has a *mark*, a hash
-of the cluster's id and of the histories of its shards. Tokens of the oldest format have no mark. A *sparse* token lists
-only the shards that have a position. See FORMAT.md.
+of the cluster's id and of the histories of its shards. Tokens of format 1 have no mark, and are only read.
+A *sparse* token lists only the shards that have a position. See FORMAT.md.
 """
 
 from __future__ import annotations
@@ -41,10 +41,9 @@ class Tokens:
         self._cluster_id = ""
         self.histories: Mapping[int, int] = {}
         self._marks: dict[int | None, bytes] = {}  # of the tokens of one shard, and for None of all
-        self._marks_tokens = False
 
-    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
-        """Set the cluster's id. New tokens get a mark only with `marks_tokens`, because older nodes refuse such tokens.
+    def identify(self, cluster_id: str, histories: Mapping[int, int] | None = None) -> None:
+        """Set the cluster's id.
 
         `histories` has a number for each shard that went on without its majority. Its earlier tokens are refused.
         """
@@ -52,7 +51,6 @@ class Tokens:
             self._cluster_id = cluster_id
             self.histories = histories or {}
             self._marks.clear()
-        self._marks_tokens = marks_tokens
 
     def _mark(self, shard: int | None) -> bytes:
         """Return the mark for tokens of one shard, or for tokens of all shards if `shard` is None."""
@@ -64,13 +62,11 @@ class Tokens:
 
     def encode(self, first_shard: int, positions: Sequence[int]) -> bytes:
         """Return a token with the positions of consecutive shards, which begin at `first_shard`."""
-        if self._marks_tokens:
-            return _encode((_MARKED, first_shard, positions, self._mark(first_shard if len(positions) == 1 else None)))
-        return _encode((_UNMARKED, first_shard, positions))
+        return _encode((_MARKED, first_shard, positions, self._mark(first_shard if len(positions) == 1 else None)))
 
     def encode_for(self, shards: range, positions: Mapping[int, int]) -> bytes:
         """Return a token for one shard or all. Those without a position are at 0."""
-        if self._marks_tokens and len(shards) > 1 and len(positions) * _SPARSE_SHARE <= len(shards):
+        if len(shards) > 1 and len(positions) * _SPARSE_SHARE <= len(shards):
             return _encode((_SPARSE, 0, list(positions.values()), self._mark(None), list(positions)))
         return self.encode(shards[0], list(map(positions.get, shards, repeat(0))))
 

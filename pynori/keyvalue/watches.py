@@ -127,12 +127,12 @@ class Watches:
         self._polled_at = 0.0
         self.is_polling = False
 
-    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int]) -> None:
+    def identify(self, cluster_id: str, histories: Mapping[int, int]) -> None:
         """Pass these to `Tokens.identify`, and end the watches of the shards that have begun a new history."""
         for shard, _ in sorted(histories.items() - self.tokens.histories.items()):
             for watch in self._watches_of(shard):
                 self.end(watch, _lost_writes(shard))
-        self.tokens.identify(cluster_id, marks_tokens, histories)
+        self.tokens.identify(cluster_id, histories)
 
     def open(self, watch: Watch, after_index: int | None, after_term: int, resume: bytes) -> None:
         """Begin a watch now, after an index of its only shard, or at a token. A wrong argument ends it."""

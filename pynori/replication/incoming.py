@@ -69,8 +69,7 @@ class IncomingLink:
         self._database = database
         self._on_conflicts = on_conflicts
         self._on_end = on_end
-        self._own = own if hello.get("knows_own") else ""
-        self._is_extended = bool(hello.get("knows_extensions"))
+        self._own = own
         self._is_external = hello.get("kind") != INTERNAL
         self._has_work = asyncio.Event()
         self._is_lost = False
@@ -98,9 +97,6 @@ class IncomingLink:
             self._refuse(error.message)
             return
         self._receiver = Receiver(self.position)
-        if self._is_extended:
-            capabilities = messages.TAKES_FRAMES_3 | (0 if self._is_external else messages.TAKES_RECEIPTS)
-            self.channel.send(messages.EXTENDED, bytes([capabilities]))
         if self._own:
             self.channel.send(messages.OWN, messages.encode_own(self._own))
         self._accept()

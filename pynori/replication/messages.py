@@ -4,7 +4,6 @@
     Accepted (2) position u64 | vector size u16 | vector
     Refused (3)  the reason, UTF-8
     Own (4)      vector of counters, ASCII
-    Extended (5) nothing, or a byte of bits. 1: the receiver takes Receipts; 2: frames of version 3
     Offer (6)    for each content of an attachment: digest, 32 bytes | size u64
     Bytes (7)    the next bytes of the wanted contents
     Wanted (8)   in response to Offer, the contents that the receiver lacks; in response to Bytes, nothing
@@ -25,10 +24,9 @@ from pynori_core.documents import parse_vector
 from pynori import limits
 from pynori.errors import InvalidArgument, from_engine
 
-BATCH, ACCEPTED, REFUSED, OWN, EXTENDED = 1, 2, 3, 4, 5
+BATCH, ACCEPTED, REFUSED, OWN = 1, 2, 3, 4
 OFFER, BYTES, WANTED = 6, 7, 8
 RECEIPTS = 20
-TAKES_RECEIPTS, TAKES_FRAMES_3 = 1, 2  # bits of Extended
 _IS_END = 1  # flag of a batch that ends the sender's stream: a vector follows
 _BATCH = struct.Struct("<QBH")
 _ACCEPTED = struct.Struct("<QH")

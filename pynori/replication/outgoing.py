@@ -50,7 +50,6 @@ from pynori.runtime.time.clock import Clock
 
 Message = TypeVar("Message")
 OPERATION = "replication"
-VERSION = 1
 INTERNAL, EXTERNAL = "Internal", "External"  # kinds of links: within a group, or from outside
 SHARDS_LOOK_S = 0.5  # between two looks at the links to a sharded target
 
@@ -248,7 +247,7 @@ class OutgoingLink:
         # Each connection gets its own state, because an abandoned one whose peer hangs may still deliver messages much
         # later.
         self._connection = connection = _Connection(self._changed)
-        hello = {**self._hello(), "knows_own": True, "knows_extensions": True}
+        hello = dict(self._hello())
         if trusted := self._trusted_etags():
             hello["trusted"] = trusted
         channel = await _connect(self._database, self.destination, url, hello, connection, self._tls)
@@ -428,15 +427,19 @@ class OutgoingLink:
         rate = self.destination.bytes_per_second
         bytes_max = min(limits.REPLICATION_BATCH_SIZE_BYTES_MAX, rate or limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
         return self._database.outgoing(
-            sender.position, sender.vector, items_max, bytes_max, self._connection.own,
-            plain=not self._connection.is_extended, until=self._delay.bounds(),
-            frame_version=self._connection.frame_version, buckets=self.destination.buckets,
-        )  # fmt: skip
+            sender.position,
+            sender.vector,
+            items_max,
+            bytes_max,
+            self._connection.own,
+            until=self._delay.bounds(),
+            buckets=self.destination.buckets,
+        )
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
-        """Send a batch, after the receipts that belong to it if the receiver takes those."""
+        """Send a batch, after the receipts that belong to it if the link is internal."""
         self._lineage.publish(batch.position)
-        if self._connection.takes_receipts:
+        if self.destination.is_internal:
             with closing(self._database.snapshot()) as snapshot:
                 read = partial(receipts.outgoing, snapshot, self.sent, batch.position)
                 new_receipts = await gil.run(batch.position - self.sent > limits.REPLICATION_STEP_ITEMS, read)
@@ -490,16 +493,13 @@ def _size_bytes(outgoing: Outgoing) -> int:
 class _Connection:
     """The messages of one connection that the link has not read yet."""
 
-    __slots__ = ("_changed", "frame_version", "is_extended", "lost", "own", "replies", "takes_receipts", "wanted")
+    __slots__ = ("_changed", "lost", "own", "replies", "wanted")
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
         self.wanted: list[bytes] = []  # responses to the messages about contents of attachments
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
-        self.is_extended = False  # the receiver knows extensions
-        self.frame_version = 2  # the newest format of frames that it reads, if `is_extended`
-        self.takes_receipts = False
         self._changed = changed
 
     def take(self, kind: int, payload: bytes) -> None:
@@ -509,11 +509,6 @@ class _Connection:
             self.wanted.append(payload)
         elif kind == messages.OWN:
             self.own = messages.decode_own(payload)
-        elif kind == messages.EXTENDED:
-            self.is_extended = True
-            capabilities = payload[0] if payload else 0
-            self.takes_receipts = bool(capabilities & messages.TAKES_RECEIPTS)
-            self.frame_version = 3 if capabilities & messages.TAKES_FRAMES_3 else 2
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:
@@ -569,7 +564,7 @@ async def _connect(
     if database.options.key is not None and not is_secure(url):
         raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
     kind = INTERNAL if destination.is_internal else EXTERNAL
-    full_hello = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
+    full_hello = {**hello, "kind": kind, "database": destination.database}
     if database.options.key is not None and not destination.is_within_cluster and not destination.allows_unencrypted:
         full_hello["needs_encryption"] = True
     if destination.successor:
@@ -603,8 +598,10 @@ async def find_target(urls: Sequence[str], database: str, tls: ClientTls | None 
     for url in map(without_users, urls):  # Passwords are never sent, and must not reach the log.
         try:
             return await asyncio.get_running_loop().run_in_executor(None, _ask, url, database, tls)
-        except (RequestFailed, ServerNotReachable, Unavailable) as error:
-            failures.append(str(error) if str(error).startswith(url) else f"{url}: {error}")
+        except ServerNotReachable as error:  # It names the address.
+            failures.append(str(error))
+        except (RequestFailed, Unavailable) as error:
+            failures.append(f"{url}: {error}")
     raise Unavailable(f"database '{database}' was not found: {'; '.join(failures) or 'no address is known'}")
 
 

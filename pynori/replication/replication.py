@@ -17,12 +17,12 @@ from typing import Any
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.errors import InvalidArgument, LimitExceeded, TimeoutExpired
+from pynori.errors import LimitExceeded, TimeoutExpired
 from pynori.js.scripts import Scripts
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.lineage import Lineage, last_purged
-from pynori.replication.outgoing import INTERNAL, VERSION, Destination, OutgoingLink
+from pynori.replication.outgoing import INTERNAL, Destination, OutgoingLink
 from pynori.replication.resolver import Resolver
 from pynori.replication.throttle import Throttle
 from pynori.runtime.net.channel import Channel
@@ -147,8 +147,6 @@ class Replication:
 
         Raises: InvalidArgument, LimitExceeded.
         """
-        if hello.get("version") != VERSION:
-            raise InvalidArgument(f"the replication protocol must have version {VERSION}, got {hello.get('version')}")
         if len(self._incoming) >= limits.REPLICATION_LINKS_MAX:
             raise LimitExceeded(
                 f"a database accepts at most {limits.REPLICATION_LINKS_MAX} links (REPLICATION_LINKS_MAX)"

@@ -61,7 +61,7 @@ def checked_balancing(settings: Mapping[str, object] | None) -> Balancing:
 def balancing_of(settings: Mapping[str, object] | None) -> Balancing:
     """Return the balancing settings that are in effect.
 
-    An earlier version may have stored a value without validating it. If one is invalid, shards are neither split nor
+    A stored value may never have been validated. If one is invalid, shards are neither split nor
     moved.
     """
     with suppress(InvalidArgument):

@@ -70,7 +70,6 @@ class ShardInstance(ABC):
     def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         self.shards = shards
         self.shard = shard
-        self.has_old_nodes = False  # set by the server
         self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
         self._database = database
         self._rand = rand
@@ -304,10 +303,9 @@ class ShardInstance(ABC):
         return result
 
     async def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:
-        if not self.has_old_nodes:
-            with suppress(PynoriError):  # The single lookups wait for moves, and work on all versions.
-                shards = self.shards.map.all_shards()
-                return await self.shards.call_each(shards, "last taken", prefix, suffix, low, high)
+        with suppress(PynoriError):  # The single lookups wait for moves.
+            shards = self.shards.map.all_shards()
+            return await self.shards.call_each(shards, "last taken", prefix, suffix, low, high)
         return None
 
     async def has_prefix(self, prefix: str) -> bool:

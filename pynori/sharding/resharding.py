@@ -60,7 +60,7 @@ class Report(msgspec.Struct, frozen=True):
     size_bytes: int  # of its files
     used_bytes: int  # of the pages that hold its documents and their extensions
     free_bytes: int | None  # on its disk
-    has_all_documents: bool = True  # as `Holds` says. Version 0.3.0 does not tell.
+    has_all_documents: bool  # as `Holds` says
 
 
 class NotReady(Exception):

@@ -25,7 +25,7 @@ from pynori.security.consumers import consumer_keys
 from pynori.security.tokens import contains_secret
 
 Entry = Mapping[str, Any]
-CONSUMERS = "Consumers"  # Entries lack this field until it is set, so that nodes of version 0.3.0 can serve them.
+CONSUMERS = "Consumers"  # Entries lack this field until it is set.
 _CONSUMERS_MAX = 100
 _CONSUMER_LENGTH_MAX = 256
 ARCHIVED = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule

@@ -14,7 +14,8 @@ import pytest
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from pynori import limits
-from pynori.replication.outgoing import EXTERNAL, INTERNAL, VERSION
+from pynori.protocol.hello import PROTOCOL
+from pynori.replication.outgoing import EXTERNAL, INTERNAL
 from pynori.runtime.net.channel import UPGRADE
 from pynori.runtime.time.clock import ManualClock
 from tests.access.conftest import CERTIFICATES, WAIT_S, Client, Node, definition, received_by, started
@@ -187,7 +188,7 @@ def test_channels(node: Node) -> None:
     """Only a cluster admin speaks as a node. A database admin may replicate into that database, while it is one."""
 
     def fields(operation: str, **hello: str) -> dict[str, str]:
-        said = json.dumps({"version": VERSION, "source": "elsewhere", **hello})
+        said = json.dumps({"protocol": PROTOCOL, "source": "elsewhere", **hello})
         return {"Connection": "Upgrade", "Upgrade": UPGRADE, "Pynori_Operation": operation, "Pynori_Hello": said}
 
     def refusal(client: Client, operation: str, **hello: str) -> str:

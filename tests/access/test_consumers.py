@@ -10,7 +10,6 @@ from click.testing import CliRunner
 import pynori
 from pynori import errors
 from pynori.cli.main import cli
-from pynori.cluster.commands.levels import Feature
 from pynori.security.tokens import token_id
 from pynori.subscriptions.definitions import imported
 from tests.access.conftest import Client, Node, audit_lines, started
@@ -59,7 +58,6 @@ def test_a_reader_cannot_empty_the_queue_of_another(node: Node, database: str) -
         (token_id(analyst.token), "refused"),
         (token_id(worker.token), "opened"),
     ]
-    assert node.server.state.used_level >= Feature.SUBSCRIPTION_CONSUMERS
 
 
 @pytest.mark.parametrize("database", ["plain", "sharded"])
@@ -112,21 +110,6 @@ def test_a_certificate_is_checked_in_ravendbs_protocol(node: Node) -> None:
     refusal = status_for(node.user(plain="Read"))
     assert (refusal["Status"], refusal["Data"]["CanReconnect"]) == ("Closed", False)
     assert status_for(node.user(credential=node.certificates.client("mailer"), plain="Read"))["Status"] == "Accepted"
-
-
-def test_consumers_need_every_node_upgraded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older node would serve every reader. Subscriptions without consumers work beside it."""
-
-    async def supports(level: int) -> bool:
-        return level < Feature.SUBSCRIPTION_CONSUMERS
-
-    monkeypatch.setattr(node.server.state, "supports", supports)
-    monkeypatch.setattr(
-        node.server.state, "nodes_below", lambda level: ["B"] if level >= Feature.SUBSCRIPTION_CONSUMERS else []
-    )
-    create(node, "plain", "open")
-    response = node.root.send("POST", "/databases/plain/subscriptions/update", {"Name": "open", "Consumers": ["a"]})
-    assert b"Upgrade node B first" in response.read()
 
 
 def test_the_definition_in_a_dump_has_the_consumers(node: Node) -> None:

@@ -22,10 +22,8 @@ from pynori import errors, limits
 from pynori.api.options import Options
 from pynori.cli.checklist import ask_prometheus
 from pynori.cli.main import cli
-from pynori.cluster.state import ClusterState
 from pynori.config import load
-from pynori.runtime.net.address import Address
-from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.net.address import UPGRADE, Address
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import ManualClock
 from pynori.security.tokens import hash_token, token_id
@@ -146,29 +144,11 @@ def test_a_node_discards_its_tokens_when_it_joins(certificates) -> None:
         Client(second, None, token=lost.token).call("GET", TOKENS, status=401)
 
 
-def test_no_token_is_created_beside_a_node_of_a_lower_level(certificates, monkeypatch: pytest.MonkeyPatch) -> None:
-    hello = ClusterState._hello
-    monkeypatch.setattr(ClusterState, "_hello", lambda state: {**hello(state), "level": 3})
-    with started(certificates) as first, started(certificates) as second:
-        first.root.call("PUT", f"/admin/cluster/node?url={second.url}", status=204)
-        refusal = first.root.call("POST", TOKENS, {"Name": "early", "SecurityClearance": "Operator"}, 500)
-        assert "Upgrade node B first" in refusal["Message"]
-        assert first.root.call("GET", TOKENS)["Results"] == []
-
-
-def test_a_token_waits_for_the_upgrade_of_all_nodes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ClusterState, "used_level", 0)
-    monkeypatch.setattr(ClusterState, "nodes_below", lambda state, level: ["B"])
-    refusal = node.root.call("POST", TOKENS, {"Name": "early", "SecurityClearance": "Operator"}, 500)
-    assert "Upgrade node B first" in refusal["Message"]
-
-
 def test_the_golden_commands_still_apply(node: Node) -> None:
     golden, client = json.loads(GOLDEN.read_text()), Client(node, None, token="pynori_0123456789abcdef_" + "0" * 64)
     for command, status in (("token.create", 200), ("token.revoke", 401)):
         node.run(node.server.state.driver.propose(command, golden[command]))
         client.call("GET", READ, status=status)
-    assert node.server.state.used_level == 4
 
 
 def test_a_token_authenticates_one_request(node: Node) -> None:

@@ -9,10 +9,8 @@ import pytest
 
 import pynori
 from pynori import errors
-from pynori.client.http import HttpClient, RequestFailed
 from pynori.client.node import NoAnswer
 from pynori.cluster.model.compare_exchange import Basis
-from pynori.cluster.state import cluster_state
 from pynori.documents.locks import Holder, Lock
 from pynori.server.parts import holds
 from tests.cluster.cluster_of_nodes import run
@@ -263,36 +261,6 @@ def test_an_ordinary_write_is_refused_whole_while_a_hold_cannot_end(tmp_path, mo
     run(tmp_path, steps)
 
 
-def test_beside_an_older_node_the_client_uses_the_guards(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_state, "LEVEL", 4)
-
-    def write(node):
-        with open_at(node, timeout=0.5) as db:
-            stocks = db.collection("Stocks")
-            stocks.put({"n": 0}, id="stocks/1")
-            assert stocks.increment("stocks/1", n=1)["n"] == 1
-            assert db.transaction(lambda session: session.get("Stocks", "stocks/1")["n"]) == 1
-            first = db.backend.router.nodes[0]
-            send = first.send
-
-            def lose_response(call, *arguments):
-                reply = send(call, *arguments)
-                if reply.status == 201:
-                    raise NoAnswer("timed out", was_sent=True, is_pending=True)
-                return reply
-
-            first.send = lose_response
-            with pytest.raises(errors.OutcomeNotKnown):
-                stocks.increment("stocks/1", n=1)
-
-    async def steps(cluster):
-        a, _ = await pair(cluster)
-        await asyncio.to_thread(write, a)
-        assert content(a.server, "stocks/1")["n"] == 2 and a.state.used_level < 5
-
-    run(tmp_path, steps)
-
-
 def test_a_cluster_wide_write_waits_for_as_many_replicas_as_it_is_told(tmp_path):
     def write(node):
         with open_at(node, wait_for_replicas=1) as db:
@@ -314,7 +282,7 @@ def test_the_golden_commands_are_applied(tmp_path):
         opened, propose = node.server.databases.find("db"), node.state.driver.propose
         golden = json.loads(GOLDEN.read_text().replace("GROUP", opened.group_id))
         await opened.transactions.catch_up((await propose(TRANSACT, golden[TRANSACT], 4))[0])
-        assert content(node.server, "users/1")["n"] == 1 and node.state.used_level == 5
+        assert content(node.server, "users/1")["n"] == 1
         assert database(node).head("users/1").change_vector.startswith("B:7-BBBBBBBBBBBBBBBBBBBBBA, C:9-")
         with pytest.raises(errors.RaftConcurrency):
             await propose(TRANSACT, golden[TRANSACT], 4)
@@ -351,29 +319,5 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         await a.start()
         await database(a).put("users/2", b"{}")  # without holds, it needs no quorum
         await b.start()
-
-    run(tmp_path, steps)
-
-
-def test_beside_an_older_node_values_are_reserved_also_for_one_instance(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_state, "LEVEL", 4)
-
-    def write(node):
-        with HttpClient(node.server.url) as client:
-            client.call("PUT", "/admin/databases", {"DatabaseName": "db", "Topology": {"Members": ["A"]}})
-        with open_at(node) as db:
-            users = db.collection("Users", unique=["email"])
-            users.put({"email": "ada"})
-            with pytest.raises(errors.DuplicateValue):
-                users.put({"email": "ada"})
-        with HttpClient(node.server.url) as client:
-            assert len(client.get_json("/databases/db/cmpxchg?startsWith=pynori/unique/")["Results"]) == 1
-            put = {"Type": "PUT", "Id": "users/2", "Document": {"email": "ada", "@metadata": {"@collection": "Users"}}}
-            with pytest.raises(RequestFailed, match="must be unique"):
-                client.call("POST", "/databases/db/bulk_docs", {"Commands": [put], "TransactionMode": "ClusterWide"})
-
-    async def steps(cluster):
-        a, _ = await cluster.of(2)
-        await asyncio.to_thread(write, a)
 
     run(tmp_path, steps)

@@ -536,7 +536,7 @@ def test_a_late_instance_takes_nothing_more_from_a_removed_one(tmp_path):
         replication_of(c).follow = lambda record: None
         await until(lambda: "not an instance of the database" in link.failure and not replication_of(c).incoming)
         with pytest.raises(errors.Unavailable, match="not an instance of the database"):
-            replication_of(c).accept({**replication_of(b)._hello(), "kind": "Internal", "version": 1})
+            replication_of(c).accept({**replication_of(b)._hello(), "kind": "Internal"})
 
     run(tmp_path, steps)
 

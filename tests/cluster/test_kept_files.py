@@ -8,7 +8,6 @@ import pytest
 
 import pynori
 from pynori.cluster.model.hand_over import Terms
-from pynori.cluster.state import cluster_state
 from pynori.errors import OutcomeNotKnown
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
@@ -233,19 +232,6 @@ def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_pat
     run(tmp_path, steps)
 
 
-def test_beside_older_nodes_nothing_is_noted_and_the_responses_decide(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_state, "LEVEL", 4)
-    monkeypatch.setattr(kept_folders, "RESPONSE_S_MAX", 60)
-
-    async def steps(cluster):
-        a, _, _ = await keep_files_on_a(cluster)
-        assert not a.state.files.kept_on("db")
-        assert await create(a, "AB") == "A"
-        assert a.state.used_level < 5
-
-    run(tmp_path, steps)
-
-
 def test_the_golden_commands_note_files_and_do_not_forget_those_of_a_later_deletion(tmp_path):
     async def steps(cluster):
         node = await cluster.add()
@@ -254,6 +240,5 @@ def test_the_golden_commands_note_files_and_do_not_forget_those_of_a_later_delet
         index, _ = await node.state.driver.propose("database.delete", golden["database.delete"], 2)
         await node.state.driver.propose("database.forget_files", golden["database.forget_files"])
         assert node.state.files.kept_on("db") == {"A": index}
-        assert node.state.used_level == 5
 
     run(tmp_path, steps)

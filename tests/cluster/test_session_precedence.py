@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from pynori.cluster.state import cluster_state
 from pynori.http.batch.session_checks import SessionShare, check_session
 from pynori.server.parts import cluster_transactions, holds
 from tests.cluster.cluster_of_nodes import run
@@ -158,22 +157,6 @@ def test_a_higher_number_of_another_group_changes_nothing(tmp_path, command, aut
         winners = [] if command is DELETION else [author]
         expected = sorted([author, "later"]) if is_later else winners
         assert [authors_of(node, "users/1") for node in nodes] == [expected] * 2
-
-    run(tmp_path, steps)
-
-
-def test_instances_agree_on_a_session_that_overwrites_beside_an_older_node(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_state, "LEVEL", 4)
-
-    async def steps(cluster):
-        nodes = a, b = await pair(cluster)
-        pause(a)
-        async with lagging(b):
-            assert (await save(a, UPDATE, None)).status == 201
-            await put(b, "users/1", by="later", **USERS)
-            await until(lambda: database(a).conflict_count)
-        await converge(nodes)
-        assert [authors_of(node, "users/1") for node in nodes] == [["session"]] * 2
 
     run(tmp_path, steps)
 

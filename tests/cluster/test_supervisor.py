@@ -6,6 +6,7 @@ expected decisions, and the resulting group as "Members/Promotables/Rehabs".
 
 from __future__ import annotations
 
+import math
 import random
 from typing import Any
 
@@ -29,7 +30,7 @@ from pynori.cluster.supervision.supervisor import Change, Periods, decide
 from pynori.errors import InvalidArgument
 
 # A silent node is rotated after 5 seconds, demoted after 60, and replaced after 900.
-PERIODS = Periods(5_000, 60_000, 900_000)
+PERIODS = Periods(5_000, 60_000, 900_000, takeover_ms=math.inf)
 NOW = 2_000_000.0
 
 
@@ -385,16 +386,6 @@ def test_a_dead_surplus_does_not_stand_in_for_a_lost_member() -> None:
     lost = node(silent_s=1_000)
     change = decided(topology, {"A": node(), "B": lost, "C": lost, "D": node()})
     assert change is not None and "D" in change.topology.promotables
-
-
-def test_beside_older_nodes_a_surplus_promotable_becomes_a_member_first() -> None:
-    """A node of version 0.2.0 takes no notice of the retirement of a Promotable, and would go on accepting writes."""
-    nodes = {"A": node(vector=A3), "B": node(vector=A3), "C": node()}
-    [waiting] = decide({"db": SURPLUS_C}, nodes, NOW, PERIODS, can_retire_promotables=False)
-    assert shape(waiting.topology) == "AB/C/" and not waiting.topology.is_retired("C")
-    nodes["C"] = node(vector=A3)
-    [complete] = decide({"db": waiting.topology}, nodes, NOW, PERIODS, can_retire_promotables=False)
-    assert shape(complete.topology) == "AB//C" and complete.topology.is_retired("C")
 
 
 @pytest.mark.parametrize(

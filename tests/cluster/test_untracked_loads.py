@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from pynori.cluster.model.shardable import CORRECTIONS, find_corrections, index_refusals
-from pynori.cluster.state import cluster_state
 from pynori.errors import NotSupportedInSharding
 from tests.cluster import cluster_of_nodes
 
@@ -53,9 +52,7 @@ def test_the_golden_commands_need_their_corrections(tmp_path):
         await propose("index.put", without_corrections(put), 2)
         with pytest.raises(NotSupportedInSharding):
             await propose("sharding.begin", without_corrections(begin))
-        assert node.state.used_level < 5
         await propose("sharding.begin", begin)
-        assert node.state.used_level == 5
 
         put["definitions"][0]["Name"] = "B"
         with pytest.raises(NotSupportedInSharding):
@@ -68,15 +65,3 @@ def test_the_golden_commands_need_their_corrections(tmp_path):
 
 def without_corrections(fields):
     return {name: value for name, value in fields.items() if name != CORRECTIONS}
-
-
-@pytest.mark.parametrize("level", [4, 5])
-def test_corrections_wait_for_all_nodes(tmp_path, monkeypatch, level):
-    monkeypatch.setattr(cluster_state, "LEVEL", level)
-
-    async def steps(cluster):
-        nodes = await cluster.of(2)
-        corrections = await nodes[0].state.definitions.corrections_for([COMMENTED])
-        assert list(corrections.values()) == ([False] if level == 5 else [])
-
-    cluster_of_nodes.run(tmp_path, steps)

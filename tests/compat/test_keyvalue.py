@@ -72,7 +72,7 @@ def test_the_namespaces_of_format_2(tmp_path: Path) -> None:
 
 def test_a_token_of_format_3() -> None:
     tokens, golden = Tokens(), bytes.fromhex((HERE / "token-3.hex").read_text())
-    tokens.identify("5d0c1f4e-8a53-4c6b-9d27-3b1e7f0a6c92", marks_tokens=True)
+    tokens.identify("5d0c1f4e-8a53-4c6b-9d27-3b1e7f0a6c92")
     positions = {3: 7, 900: 300}
     assert tokens.encode_for(range(1_024), positions) == golden
     assert tokens.decode(golden, range(1_024), 1_024) == positions
@@ -80,7 +80,7 @@ def test_a_token_of_format_3() -> None:
 
 def test_a_token_of_format_2() -> None:
     tokens, golden = Tokens(), bytes.fromhex((HERE / "token-2.hex").read_text())
-    tokens.identify("5d0c1f4e-8a53-4c6b-9d27-3b1e7f0a6c92", marks_tokens=True)
+    tokens.identify("5d0c1f4e-8a53-4c6b-9d27-3b1e7f0a6c92")
     assert tokens.encode(3, [7, 300]) == golden and tokens.decode(golden, range(3, 5), 8) == {3: 7, 4: 300}
 
 

@@ -4,7 +4,7 @@ import contextlib
 import itertools
 import time
 
-from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.net.address import UPGRADE
 from tests.concurrency.http_caller import Refused, eventually, own_name
 from tests.concurrency.http_writes import note, put
 from tests.concurrency.queries import INDEXES, index_definition

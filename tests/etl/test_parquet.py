@@ -23,7 +23,6 @@ from pynori import limits
 from pynori.backup.destinations import Bucket, Folder
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
-from pynori.cluster.state import ClusterState
 from pynori.errors import StorageFailed, Unavailable
 from pynori.etl.targets.parquet_folders import claim_partition
 from pynori.server.tasks.etl.pipeline import Pipeline
@@ -191,7 +190,7 @@ def test_declared_columns_are_in_every_file(db, tmp_path):
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_task_keeps_the_format_of_the_golden_files(db, tmp_path, monkeypatch, version):
-    """Those of version 1 are from the release 0.2.0. A cluster that has such a node creates tasks of that version."""
+    """Those of version 1 are from the release 0.2.0."""
 
     def describe(folder):
         names = {re.sub(r"\d{12}-[0-9a-f]{16}", "*", str(path.relative_to(folder))): path for path in files(folder)}
@@ -203,7 +202,7 @@ def test_a_task_keeps_the_format_of_the_golden_files(db, tmp_path, monkeypatch, 
     golden = GOLDEN / f"parquet-{version}"
     db.put("orders/1", City="a", Total=10, At="2024-03-05T10:00:00Z", Lines=[1])
     with monkeypatch.context() as patch:
-        patch.setattr(ClusterState, "nodes_below", lambda state, level: ["B"] if level > 3 and version == 1 else [])
+        patch.setattr("pynori.etl.targets.parquet.NEWEST_FORMAT", version)
         task = to_folder(db, tmp_path / "new", BY_CITY)
     with pytest.raises(RequestFailed, match="cannot change"):
         db.call("PUT", "/admin/etl", task | {"FormatVersion": 3 - version}, id=task["TaskId"])

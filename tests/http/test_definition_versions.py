@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pynori.cluster.state import cluster_state
 from pynori.errors import RaftConcurrency
 from pynori.http.handlers.definitions import CHANGES
 from pynori.http.routes import ROUTES
@@ -188,17 +187,14 @@ def test_every_route_that_stores_a_configuration_has_conditions():
     assert {path for _, path in storing - CHANGES.keys()} == WITHOUT_VERSION
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_of_simultaneous_changes_on_three_nodes_one_wins(tmp_path, monkeypatch, level):
-    """At level 3, whose nodes lack the conditional command, that holds for the fields of the record."""
-    monkeypatch.setattr(cluster_state, "LEVEL", level)
+def test_of_simultaneous_changes_on_three_nodes_one_wins(tmp_path):
 
     async def steps(cluster):
         nodes = await cluster.of(3)
         await nodes[0].server.databases.create({"DatabaseName": "db"}, 3)
         apis = [Api(node.server, node.listener) for node in nodes]
         for kind, name, line, body in CASES:
-            if kind not in (("expiration", "index") if level == 4 else ("expiration",)):
+            if kind not in ("expiration", "index"):
                 continue
             method, target = line.split()
             assert (await apis[0].call(method, target, body(9, 0))).status < 300
@@ -209,7 +205,6 @@ def test_of_simultaneous_changes_on_three_nodes_one_wins(tmp_path, monkeypatch, 
             assert statuses[1:] == [412] * 5
         assert (await apis[1].call("PUT", f"{DB}/indexes", index(20), if_match='"old"')).status == 412
         assert (await apis[1].call("PUT", "/admin/sorters", sorter(1, 0), if_none_match="*")).status == 201
-        assert nodes[1].state.used_level == (4 if level == 4 else 0)
 
     cluster_of_nodes.run(tmp_path, steps)
 

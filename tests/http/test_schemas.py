@@ -8,10 +8,6 @@ from typing import Any
 
 import pytest
 
-from pynori.cluster.model.records import has_schemas
-from pynori.cluster.state import ClusterState
-from pynori.cluster.state.nodes import Nodes
-from pynori.errors import OperationFailed
 from pynori.schemas.schema import Schema
 from tests.backup.served import back_up, restore
 from tests.http.test_revisions import DB, Shop
@@ -263,27 +259,6 @@ def test_a_record_with_an_unchecked_field_opens_and_can_be_repaired(run, open_ap
             await shop.ask("PUT", "/docs?id=users/1", user(11), 400)
 
     run(main())
-
-
-def test_schemas_and_nodes_of_an_earlier_version_exclude_each_other(in_shop, monkeypatch, dead_url: str) -> None:
-    async def earlier_level(nodes: Nodes, url: str) -> int:
-        return 3
-
-    async def steps(shop: Shop) -> None:
-        with monkeypatch.context() as patched:
-            patched.setattr(ClusterState, "nodes_below", lambda state, level: ["B"] if level > 3 else [])
-            assert "Upgrade node B" in (await shop.ask("POST", CONFIGURE, configuration(), 500))["Message"]
-            await shop.api.json(
-                "PUT", "/admin/databases", {"DatabaseName": "a", "SchemaValidation": configuration()}, 500
-            )
-            await shop.ask("POST", CONFIGURE, configuration(Disabled=True))
-        await shop.ask("POST", CONFIGURE, configuration())
-        monkeypatch.setattr(Nodes, "_level_at", earlier_level)
-        with pytest.raises(OperationFailed, match="older version"):
-            await shop.api.server.nodes.add(dead_url)
-        assert not has_schemas({"SchemaValidation": configuration(Disabled=True)})
-
-    in_shop(steps)
 
 
 def test_a_backup_restored_to_a_server_keeps_schemas_and_documents_that_do_not_fit(in_shop, tmp_path) -> None:

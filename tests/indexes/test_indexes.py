@@ -8,7 +8,6 @@ from collections.abc import Callable
 import pytest
 
 from pynori import limits
-from pynori.cluster.commands.table import COMMANDS
 from pynori.errors import DatabaseClosed, InvalidArgument
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from tests.indexes.shop import NAME, SUPERSEDED, Shop
@@ -122,16 +121,6 @@ def test_a_query_whose_new_index_was_replaced_at_once_uses_the_larger_one(
     run(steps)
 
 
-def test_automatic_indexes_go_by_a_command_that_older_nodes_know(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node deletes them by itself, also in the middle of an upgrade."""
-    monkeypatch.delitem(COMMANDS, ("index.delete", 2))
-
-    async def steps(shop: Shop) -> None:
-        assert await shop.indexes.delete((await shop.auto("Users", "Name")).name)
-
-    run(steps)
-
-
 def test_a_query_that_waits_goes_on_with_the_index_that_covers_its_own(run: Run) -> None:
     """Its automatic index is deleted, and a query that has nothing to do with it notices that first."""
 
@@ -144,7 +133,7 @@ def test_a_query_that_waits_goes_on_with_the_index_that_covers_its_own(run: Run)
         await shop.server.state.definitions.change_indexes("index.put_auto", fields)
         await shop.indexes.reconcile()
         waited = shop.indexes.find(own.name)
-        await shop.server.state.definitions.change_indexes("index.delete", {"database": NAME, "name": own.name})
+        await shop.server.state.definitions.change_indexes("index.delete", {"database": NAME, "name": own.name}, 2)
         await shop.auto("Dogs", "Name")
         while waited.path is not None and waited.path.exists():
             await asyncio.sleep(0.01)

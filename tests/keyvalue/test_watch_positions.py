@@ -77,9 +77,9 @@ def test_a_version_of_another_history_is_refused_at_once_wherever_the_logs_begin
 
 def test_a_token_is_refused_once_one_of_its_shards_was_founded_again() -> None:
     tokens = Tokens()
-    tokens.identify("cluster", marks_tokens=True)
+    tokens.identify("cluster")
     of_all, of_revived, of_other = (tokens.encode_for(shards, {2: 7}) for shards in (range(8), range(2, 3), range(1)))
-    tokens.identify("cluster", marks_tokens=True, histories={2: 10_001})
+    tokens.identify("cluster", histories={2: 10_001})
     for token in (of_all, of_revived):
         with pytest.raises(HistoryGone, match="lost its majority"):
             tokens.decode(token, range(2, 3), 8)
@@ -135,7 +135,7 @@ class Lazy:
         for node_id in list(cluster.hosts):
             cluster.kill(node_id)
             host = cluster.start(node_id)
-            host.identify("cluster", marks_tokens=True)
+            host.identify("cluster")
             host.on_unfounded = self._found
             host.catch_up_with(lambda then, node_id=node_id: cluster.later(0.002, lambda: self._answer(node_id, then)))
 

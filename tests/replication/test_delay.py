@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pynori.cluster.state import ClusterState
-from pynori.errors import OperationFailed
 from pynori.replication.delay import Delay
 from pynori.replication.outgoing import Destination, OutgoingLink
 from pynori.runtime.time.clock import ManualClock
@@ -58,18 +56,6 @@ def test_a_clock_that_jumps_sends_nothing_early(monkeypatch: pytest.MonkeyPatch)
     before, ahead = delay.bounds(), clock.now() + timedelta(days=365)
     monkeypatch.setattr(ManualClock, "now", lambda _: ahead)
     assert delay.bounds() == before
-
-
-def test_a_node_of_the_first_release_would_not_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A delayed task is refused while a node's hello has no level."""
-    hello = ClusterState._hello
-    monkeypatch.setattr(ClusterState, "_hello", lambda state: {k: v for k, v in hello(state).items() if k != "level"})
-
-    async def steps(cluster: Cluster) -> None:
-        with pytest.raises(OperationFailed, match="Upgrade node B first"):
-            await (await cluster.of(2))[0].server.databases.create(DELAYED, 2)
-
-    run(tmp_path, steps)
 
 
 @pytest.mark.parametrize(("is_pinned", "rehabs", "node"), [(True, ["B"], "B"), (False, ["B"], "A"), (True, [], "A")])

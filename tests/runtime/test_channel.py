@@ -20,6 +20,7 @@ from pynori.errors import Forbidden
 from pynori.http.connection.listener import Listener, ListenerLimits
 from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
+from pynori.protocol.hello import PROTOCOL, RELEASE
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 
@@ -126,7 +127,7 @@ def test_the_hello_reaches_the_other_side_as_it_was() -> None:
         async with served(accept) as url:
             end = End()
             await connect(url, "test", hello, end.receive, end.lost)
-            assert seen == [hello]
+            assert seen == [hello | {"protocol": PROTOCOL, "release": RELEASE}]
 
     run(main)
 
@@ -162,12 +163,13 @@ def test_a_plain_request_is_told_to_upgrade() -> None:
     async def main() -> None:
         end = End()
         async with served(lambda hello: Channel(end.receive, end.lost)) as url:
-            for field in ("", "Upgrade: websocket\r\nConnection: Upgrade\r\n"):
+            hello = f'Pynori-Hello: {{"protocol": {PROTOCOL}}}\r\n'
+            for field in ("", f"Upgrade: websocket\r\nConnection: Upgrade\r\n{hello}"):
                 reader, writer = await asyncio.open_connection("127.0.0.1", int(url.rsplit(":", 1)[1]))
                 head = "GET /cluster/channel HTTP/1.1\r\nHost: localhost\r\nPynori-Operation: test\r\n"
                 writer.write(f"{head}{field}\r\n".encode())
                 answer = await reader.read()
-                assert answer.startswith(b"HTTP/1.1 426 ") and b"Upgrade: pynori/1" in answer
+                assert answer.startswith(b"HTTP/1.1 426 ") and b"Upgrade: pynori-channel" in answer
                 writer.close()
 
     run(main)

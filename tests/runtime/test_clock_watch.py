@@ -78,8 +78,8 @@ def test_two_nodes_and_a_jump_of_all() -> None:
     assert doubting(watches) == [0, 1]
 
 
-def test_older_nodes_tell_no_time() -> None:
-    """Beside them a node judges as a single one does."""
+def test_a_node_whose_message_has_no_valid_time_is_not_compared() -> None:
+    """Beside it a node judges as a single one does."""
     (clock, _, _), (watch, _, _) = cluster(*[timedelta()] * 3)
     watch.hear("1", None)
     assert not watch.doubt()

@@ -1,22 +1,12 @@
 """Choosing the consistency of a database, and what cannot change it."""
 
-import sys
-
 import pytest
 
-from tests.servers import RestartableServer
 from tests.sharding.databases import Refused, running_cluster
 from tests.strong.clusters import STRONG
-from tests.strong.conversions import ask_for
 
 SETTING = "Replication.Consistency"
 # A server that tells the others the level of version 0.3.0.
-OLDER_SERVER = """
-import runpy
-from pynori.cluster.commands import levels
-levels.NEWEST = 4
-runpy.run_module("pynori", run_name="__main__")
-"""
 
 
 def record_of(database):
@@ -70,19 +60,3 @@ def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):
     assert record_of(db)["StrongSequence"] == sequence
     with cluster.database(StrongSequence=sequence, StrongConversion={}) as other:
         assert not {"StrongSequence", "StrongConversion"} & record_of(other).keys()
-
-
-def test_an_older_node_and_a_strong_database_exclude_each_other(db, tmp_path):
-    older = RestartableServer(tmp_path / "older", command=(sys.executable, "-c", OLDER_SERVER, "serve")).start()
-    try:
-        with pytest.raises(Refused, match="runs an older version than this cluster"):
-            db.server.ask("PUT", "/admin/cluster/node", url=older.url)
-        with running_cluster(tmp_path, 1) as mixed:
-            database = mixed.create()
-            database.server.ask("PUT", "/admin/cluster/node", url=older.url)
-            with pytest.raises(Refused, match="or later on every node"):
-                mixed.create(Settings=STRONG)
-            with pytest.raises(Refused, match="or later on every node"):
-                ask_for(database, "Strong")
-    finally:
-        older.kill()

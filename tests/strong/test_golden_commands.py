@@ -10,18 +10,19 @@ from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import LARGE_TABLES, SMALL_TABLES
 from pynori.cluster.model import strong
 from pynori.cluster.recovery.peer_notes import read_notes
+from pynori.upgrade.cluster.commands import stored_commands
 
 GOLDEN = Path(__file__).parents[1] / "compat" / "levels" / "5-strong.json"
 FIRST_INDEX = 10
 
 
-def apply_entries(golden):
+def apply_entries(golden, commands):
     """Yield the changes that each entry makes. Those of a record are cut down to the fields concerned."""
     tables = {table: {} for table in (*SMALL_TABLES, *LARGE_TABLES)}
     state = {("cluster", "topology"): golden["topology"]}
     for index, entry in enumerate(golden["entries"], FIRST_INDEX):
         view = View(tables, state, None, 1)
-        COMMANDS[entry["name"], entry["version"]].apply(view, entry["fields"], index)
+        commands[entry["name"], entry["version"]].apply(view, entry["fields"], index)
         state |= view.changes
         changes = {f"{table} {key}": value for (table, key), value in view.changes.items()}
         for key, record in changes.items():
@@ -34,7 +35,10 @@ def apply_entries(golden):
 @pytest.mark.parametrize("name", [GOLDEN.name, "5-strong-shards.json"])
 def test_the_golden_commands_have_their_effects(name):
     golden = json.loads(GOLDEN.with_name(name).read_text())
-    for entry, changes in zip(golden["entries"], apply_entries(golden), strict=True):
+    for entry, changes in zip(golden["entries"], apply_entries(golden, stored_commands(0)), strict=True):
+        assert changes == entry["changes"], entry["name"]
+    for entry, changes in zip(golden["entries"], apply_entries(golden, COMMANDS), strict=True):
+        entry["changes"].pop("cluster level", None)
         assert changes == entry["changes"], entry["name"]
 
 

@@ -9,6 +9,6 @@ These functions must be deterministic, so that all nodes that apply the same log
 no randomness and no files. The proposer puts anything of that kind into the fields. A command that raises an error
 changes nothing.
 
-A log may have entries from an earlier release. So when the meaning of a command changes, it gets a new version, and the
-function of the old version stays.
+A change of what a command does raises the protocol number. Stored logs may still hold the command in its former
+meaning, which `upgrade/cluster/commands.py` then has to provide.
 """

@@ -35,7 +35,7 @@ class BackupTask(TaskDefinition):
 
 
 def backup_tasks(record: Mapping[str, Any]) -> list[BackupTask]:
-    """Return the tasks that have an id and a name. Version 0.1 has stored in this field whatever a client gave."""
+    """Return the tasks that have an id and a name. A stored record may hold anything in this field."""
     tasks = (BackupTask(stored) for stored in as_list(record.get(LIST_NAME)) if isinstance(stored, dict))
     return [task for task in tasks if task.id and task.name]
 

@@ -23,11 +23,6 @@ from pynori.cluster.model.compare_exchange import (
 from pynori.errors import LimitExceeded
 
 
-def put_forever(view: View, fields: Fields, index: int) -> ExchangeOutcome:
-    """Apply version 1 of `put`, whose values never expire."""
-    return put(view, {**fields, "expires": 0}, index)
-
-
 def put(view: View, fields: Fields, index: int) -> ExchangeOutcome:
     """Store a value if the present one has the expected raft index, or if that is 0 and there is none.
 

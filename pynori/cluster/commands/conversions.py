@@ -6,8 +6,7 @@ RaftConcurrency if the conversion has another id by now, so a proposer that has 
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases, levels, strong_groups, transactions
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import databases, strong_groups, transactions
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, strong
 from pynori.cluster.model.database_topology import Topology
@@ -24,7 +23,6 @@ def set_stage(view: View, fields: Fields, index: int) -> None:
     record = _unchanged_record(view, fields)
     conversion = strong.conversion_of(record)
     stage = Stage.ENDING if conversion.stage is Stage.ENDING else Stage(fields["stage"])
-    levels.note_level(view, Feature.STRONG_DATABASES)
     plain_record = {field: value for field, value in record.items() if field != strong.CONVERSION}
     if conversion.stage is not Stage.ENDING and not strong.is_converting_in_place(plain_record):
         view.put_record(plain_record, index)

@@ -20,7 +20,6 @@ from pynori.cluster.commands import (
     indexes,
     instance_files,
     kept_files,
-    levels,
     strong_groups,
     subscriptions,
     task_statuses,
@@ -37,15 +36,6 @@ from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftCon
 from pynori.letters import to_lower
 
 # ---------------------------------------------------------------- create
-
-
-def create_alone(view: View, fields: Fields, index: int) -> None:
-    """Create a database with one instance (version 1). fields: record, complete except for its topology's stamp."""
-    record = new_record(view, fields)
-    view.put_record(with_stamped(record, Topology.of_record(record), index), index)
-    view.put("creating", to_lower(record["DatabaseName"]), True)
-    # Any deletion of an earlier database of this name has finished. Its note must not apply to the new one.
-    view.delete("deleting", to_lower(record["DatabaseName"]))
 
 
 def create(view: View, fields: Fields, index: int) -> None:
@@ -75,7 +65,6 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
     name = fields["record"]["DatabaseName"]
     holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
     create(view, fields, index)
-    levels.note_level(view, levels.Feature.STRONG_DATABASES)
     if holders.isdisjoint(instances(view.record(name))):
         record = view.record(name)
         founded = database_topology.with_added(Topology.of_record(record), [])  # No instance has earlier files.
@@ -172,18 +161,6 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 # ---------------------------------------------------------------- delete
 
 
-def delete_alone(view: View, fields: Fields, index: int) -> bool:
-    """Delete a database (version 1), and return whether it existed. fields: name; hard, to remove the files too."""
-    record = view.get("records", to_lower(fields["name"]))
-    if record is None:
-        return False
-    _forget_database(view, record)
-    if fields["hard"]:
-        note = {"name": record["DatabaseName"], "nodes": instances(record)}
-        view.put("deleting", to_lower(record["DatabaseName"]), note)
-    return True
-
-
 def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
@@ -198,7 +175,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     if not nodes:
         return False
     if len(nodes) == len(all_nodes):
-        _forget_database(view, record, fields.get("keeps_permissions", False))
+        forget_database(view, record, fields.get("keeps_permissions", False))
     else:
         changed = Topology.of_record(record)
         for tag in nodes:
@@ -222,7 +199,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
         if tag not in instances(record):
             continue
         if len(instances(record)) == 1:
-            _forget_database(view, record)
+            forget_database(view, record)
         else:
             put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
@@ -230,7 +207,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
     strong_groups.forget_node(view, tag, index)
 
 
-def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
+def forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
     """Remove a group from the state. What the shards of a database share is removed with the last of them."""
     key = to_lower(record["DatabaseName"])
     view.delete("records", key)

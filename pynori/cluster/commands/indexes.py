@@ -13,8 +13,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import levels
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import find_name
@@ -34,13 +32,9 @@ from pynori.letters import to_lower
 PLAIN_FIELDS = ("LockMode", "Priority", "State")
 
 
-def put(view: View, fields: Fields, index: int) -> bool:
-    """Add or replace an index, subject to its lock mode, and return whether anything changed.
-
-    fields: database; definition; source, who deployed it; created_at.
-    """
+def put_one(view: View, fields: Fields, definition: Mapping[str, Any], index: int) -> bool:
+    """Add or replace an index, subject to its lock mode, and return whether anything changed."""
     record = dict(view.record(fields["database"]))
-    definition: Mapping[str, Any] = fields["definition"]
     existing_name = find_name(record["Indexes"], definition["Name"])
     if existing_name is None:
         if len(record["Indexes"]) + len(record["AutoIndexes"]) >= limits.INDEXES_MAX:
@@ -57,8 +51,6 @@ def put(view: View, fields: Fields, index: int) -> bool:
         name = existing_name
     if is_shard(record) and (reasons := index_refusals(definition, fields.get(CORRECTIONS, {}))):
         raise NotSupportedInSharding(f"a sharded database cannot have this index: {'; '.join(reasons)}")
-    if CORRECTIONS in fields:
-        levels.note_level(view, Feature.UNTRACKED_LOAD_CORRECTIONS)  # An older node would refuse the index.
     _check_output(record, name, definition)
     stored = {**definition, "Name": name}
     entry = {"Definition": stored, "Source": fields["source"], "CreatedAt": fields["created_at"]}
@@ -75,7 +67,7 @@ def put(view: View, fields: Fields, index: int) -> bool:
 def put_together(view: View, fields: Fields, index: int) -> bool:
     """Add or replace several indexes atomically, and return whether anything changed.
 
-    fields: database, definitions, source, created_at. For a sharded database they may also have CORRECTIONS.
+    fields: database; definitions; source, who deployed them; created_at; for a sharded database, optional CORRECTIONS.
     """
     changed = False
     for definition in fields["definitions"]:
@@ -84,7 +76,7 @@ def put_together(view: View, fields: Fields, index: int) -> bool:
         in_place_fields = {"Name": existing_name, **{name: current.get(name) for name in PLAIN_FIELDS}}
         # Clients deploy their indexes at each start, so an unchanged definition of a locked index is not an error.
         if current.get("LockMode") != "LockedError" or current != {**definition, **in_place_fields}:
-            changed = put(view, {**fields, "definition": definition}, index) or changed
+            changed = put_one(view, fields, definition, index) or changed
     return changed
 
 
@@ -108,17 +100,17 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     lock_mode = "Unlock" if existing_name is None else indexes[existing_name]["LockMode"]
     if lock_mode == "LockedError":
         raise IndexNotDeleted(f"Can not delete locked index: {existing_name}")
-    return lock_mode != "LockedIgnore" and delete_always(view, fields, index)
+    return lock_mode != "LockedIgnore" and remove(view, fields["database"], fields["name"], index)
 
 
-def delete_always(view: View, fields: Fields, index: int) -> bool:
-    """Delete an index, locked or not. fields: database, name. Returns whether there was one."""
-    record = dict(view.record(fields["database"]))
+def remove(view: View, database: str, name: str, index: int) -> bool:
+    """Remove an index, locked or not, and return whether there was one."""
+    record = dict(view.record(database))
     was_present = False
     for table in ("Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes"):
-        existing_name = find_name(record[table], fields["name"])
+        existing_name = find_name(record[table], name)
         if existing_name is not None:
-            record[table] = {name: value for name, value in record[table].items() if name != existing_name}
+            record[table] = {other: value for other, value in record[table].items() if other != existing_name}
             was_present = True
     if was_present:
         view.put_record(record, index)

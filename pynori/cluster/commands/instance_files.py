@@ -10,28 +10,23 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from pynori.cluster.commands import levels
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.model.records import group_id
 from pynori.cluster.model.strong import is_strong
 from pynori.letters import to_lower
 
 
-def unmade(note: Any, record: Mapping[str, Any]) -> list[str]:
+def unmade(note: Mapping[str, Any] | None) -> list[str]:
     """Return the nodes that still have to create files. `note` is a value of the table `creating`, or None."""
-    if note is None:
-        return []
-    return instances(record) if note is True else list(note["nodes"])  # Earlier versions stored True for all.
+    return [] if note is None else list(note["nodes"])
 
 
 def unremoved(note: Mapping[str, Any] | None) -> dict[str, int]:
-    """Return the nodes that still have to remove files. `note` is a value of the table `deleting`, or None.
+    """Return the nodes that still have to remove files, each with the raft index of the deletion.
 
-    Each has the raft index of the deletion, or 0 if an earlier version wrote the note.
+    `note` is a value of the table `deleting`, or None.
     """
-    nodes = {} if note is None else note.get("nodes", {})
-    return dict.fromkeys(nodes, 0) if isinstance(nodes, list) else dict(nodes)
+    return {} if note is None else dict(note["nodes"])
 
 
 def folder_of(note: Mapping[str, Any], tag: str) -> str:
@@ -42,21 +37,11 @@ def folder_of(note: Mapping[str, Any], tag: str) -> str:
 # ---------------------------------------------------------------- commands
 
 
-def database_made(view: View, fields: Fields, index: int) -> None:
-    """Record that the files of a new database with one instance exist (version 1). fields: name."""
-    view.delete("creating", to_lower(fields["name"]))
-
-
 def instance_made(view: View, fields: Fields, index: int) -> None:
     """Record that a node has created the files of its new instance. fields: name, group, node."""
     record = view.get("records", to_lower(fields["name"]))
     if record is not None and group_id(record) == fields["group"]:
         forget_unmade(view, record, [fields["node"]])
-
-
-def database_removed(view: View, fields: Fields, index: int) -> None:
-    """Record that the files of a deleted database with one instance are gone (version 1). fields: name."""
-    view.delete("deleting", to_lower(fields["name"]))
 
 
 def instance_removed(view: View, fields: Fields, index: int) -> None:
@@ -72,13 +57,13 @@ def instance_removed(view: View, fields: Fields, index: int) -> None:
 def note_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Add nodes to those that have to create files for a database."""
     key = to_lower(record["DatabaseName"])
-    view.put("creating", key, {"nodes": [*unmade(view.get("creating", key), record), *nodes]})
+    view.put("creating", key, {"nodes": [*unmade(view.get("creating", key)), *nodes]})
 
 
 def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
     """Remove nodes from those that have to create files for a database."""
     key = to_lower(record["DatabaseName"])
-    remaining = [tag for tag in unmade(view.get("creating", key), record) if tag not in nodes]
+    remaining = [tag for tag in unmade(view.get("creating", key)) if tag not in nodes]
     if remaining:
         view.put("creating", key, {"nodes": remaining})
     else:
@@ -93,7 +78,7 @@ def note_unremoved(
     A node that has a change vector in `covered` removes its files only if they hold no write beyond that vector.
     """
     key = to_lower(record["DatabaseName"])
-    note = view.get("deleting", key) or {"name": record["DatabaseName"]}
+    note = view.get("deleting", key) or {"name": record["DatabaseName"], "nodes": {}}
     deletions = dict.fromkeys(nodes, index)
     other_vectors = {tag: vector for tag, vector in note.get("covered", {}).items() if tag not in deletions}
     new_note = {
@@ -101,13 +86,10 @@ def note_unremoved(
         "nodes": {**unremoved(note), **deletions},
         "covered": {**other_vectors, **covered},
     }
-    if (view.get("cluster", levels.KEY) or 0) >= Feature.KEPT_FILES:  # Older nodes would store another note.
-        # A node creates no files while it has some to remove, so its earlier folder is still the one to go.
-        folders = dict.fromkeys(deletions, record["DatabaseName"]) | {
-            tag: folder_of(note, tag) for tag in unremoved(note)
-        }
-        if other_spellings := {tag: name for tag, name in folders.items() if name != note["name"]}:
-            new_note["folders"] = other_spellings
+    # A node creates no files while it has some to remove, so its earlier folder is still the one to go.
+    folders = dict.fromkeys(deletions, record["DatabaseName"]) | {tag: folder_of(note, tag) for tag in unremoved(note)}
+    if other_spellings := {tag: name for tag, name in folders.items() if name != note["name"]}:
+        new_note["folders"] = other_spellings
     if is_strong(record):
         new_note["strong"] = index
     view.put("deleting", key, new_note)

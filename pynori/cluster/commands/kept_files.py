@@ -4,7 +4,6 @@ A new database of that name takes over those files, so its other instances have 
 cluster know that even while the nodes with the files are down.
 
 A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database.
-Storing one sets level 5. Commands of earlier levels may therefore act on a note: no older node applies them beside one.
 """
 
 from __future__ import annotations
@@ -12,8 +11,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from pynori.cluster.commands import levels
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.database_topology import Topology
@@ -28,7 +25,6 @@ def note(view: View, record: Record, nodes: Collection[str], index: int) -> None
         return
     name = record["DatabaseName"]
     view.put("cluster", PREFIX + name, _deletions(view, name) | dict.fromkeys(nodes, index))
-    levels.note_level(view, Feature.KEPT_FILES)
 
 
 def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:

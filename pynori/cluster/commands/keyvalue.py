@@ -15,14 +15,11 @@ from __future__ import annotations
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import levels
 from pynori.cluster.commands.backups import SERVER_WIDE
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.model.keyvalue import (
     ALIVE,
-    FORMAT,
     LAYOUT,
     LEAST_TERM,
     NODES,
@@ -100,16 +97,9 @@ def _founded(founders: list[int], nodes: dict[int, Value], index: int) -> Value:
     }  # fmt: skip
 
 
-def upgrade(view: View, fields: Fields, index: int) -> None:
-    """Allow entries of format 2 in the shards. No node of an earlier level can be added from then on."""
-    view.put("cluster", FORMAT, 2)
-    levels.note_level(view, Feature.KEY_VALUE_FORMAT_2)
-
-
 def raise_terms(view: View, fields: Fields, index: int) -> None:
     """Let the shards that are founded from now on begin at a term. fields: least_term."""
     view.put("cluster", LEAST_TERM, max(view.get("cluster", LEAST_TERM) or 0, fields["least_term"]))
-    levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
 
 
 def revive(view: View, fields: Fields, index: int) -> None:
@@ -119,8 +109,6 @@ def revive(view: View, fields: Fields, index: int) -> None:
     the old group, and `keyvalue/reforming.py` converts or deletes them.
     """
     plan, nodes = view.get("cluster", PLAN), _members(view)
-    if "least_term" in fields:
-        levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
     for shard in fields["shards"]:
         stored = view.get("cluster", shard_key(shard))
         candidates = [node_id for node_id in (*stored["holders"], *planned(plan, shard)) if node_id in nodes]
@@ -137,7 +125,6 @@ def note_loss(view: View, fields: Fields, index: int) -> None:
     for shard in fields["shards"]:
         stored = view.get("cluster", shard_key(shard))
         view.put("cluster", shard_key(shard), stored | {"lost_at": index, "etag": index})
-    levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
 
 
 def put_plan(view: View, fields: Fields, index: int) -> None:

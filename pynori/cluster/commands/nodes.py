@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases, levels, removals, strong_groups
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import databases, removals, strong_groups
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
@@ -29,10 +28,8 @@ def put_node(view: View, fields: Fields, index: int) -> None:
 def check_membership(view: View, change: MembershipChange) -> None:
     """Raise OperationFailed if a membership change is no longer safe. Raft's membership then stays as it is.
 
-    A joining node must have the cluster's level. A removal or demotion must still satisfy its `topology.Guard`.
+    A removal or demotion must still satisfy its `topology.Guard`.
     """
-    if (newcomer := topology.newcomer_of(change)) is not None:
-        levels.check_newcomer(view.get("cluster", levels.KEY) or 0, *newcomer)
     if (guarded := topology.guard_of(change)) is not None:
         tag, leaves, guard = guarded
         removals.check_majority(view.get(*topology.KEY), tag, guard.live)
@@ -53,7 +50,5 @@ def change_membership(view: View, change: MembershipChange, index: int) -> None:
     view.put(*topology.KEY, changed)
     strong_groups.note_milestone(view, index)
     is_guarded = topology.guard_of(change) is not None
-    if is_guarded:
-        levels.note_level(view, Feature.GUARDED_REMOVALS)
     if leaving:
         databases.forget_node(view, leaving, index, shrinks=not is_guarded)

@@ -1,7 +1,7 @@
 """The checks for removing an instance or a node: a complete copy must stay, and a majority must stay alive.
 
 They run when the entry is applied, so they hold even for requests that were decided at the same time on different
-nodes. Nodes below level 4 do not know them (see `levels.py`). `model/hand_over.py` describes the steps of a removal.
+nodes. `model/hand_over.py` describes the steps of a removal.
 """
 
 from __future__ import annotations
@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from pynori.cluster.commands import databases, instance_files, kept_files, levels, supervisor
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import databases, instance_files, kept_files, supervisor
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
@@ -48,7 +47,6 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         kept_files.note(view, record, [tag], index)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
-    levels.note_level(view, Feature.GUARDED_REMOVALS)
 
 
 def delete_database(view: View, fields: Fields, index: int) -> bool:
@@ -60,7 +58,6 @@ def delete_database(view: View, fields: Fields, index: int) -> bool:
     record = view.get("records", to_lower(fields["name"]))
     if record is not None and Topology.of_record(record).stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since its nodes were read")
-    levels.note_level(view, Feature.GUARDED_REMOVALS)
     return databases.delete(view, fields, index)
 
 

@@ -20,8 +20,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels, strong_groups
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import backups, databases, inheritance, instance_files, strong_groups
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
@@ -41,7 +40,6 @@ def create(view: View, fields: Fields, index: int) -> None:
     _check_room(view, len(numbers), len(numbers))
     for number, group in zip(numbers, fields["groups"], strict=True):
         _add_group(view, record, number, group, State.SERVING, index)
-    levels.note_level(view, Feature.SHARDING)
 
 
 def adopt(view: View, fields: Fields, index: int) -> None:
@@ -101,9 +99,8 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     """
     if not view.groups(fields["database"]):
         record = view.record(fields["database"])
-        if (view.get("cluster", levels.KEY) or 0) >= Feature.STRONG_DATABASES:  # An older node would not refuse.
-            strong.refuse_converting(record)
-        _convert(view, record, fields.get(CORRECTIONS, {}), index)
+        strong.refuse_converting(record)
+        convert(view, record, fields.get(CORRECTIONS, {}), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
@@ -133,7 +130,6 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     record = _change_settings(view, sources[0].name, changes, index)
     for number, target in zip(numbers, targets, strict=True):
         _add_group(view, record, number, target, State.FILLING, index)
-    levels.note_level(view, Feature.SHARDING)
     return numbers
 
 
@@ -269,15 +265,13 @@ def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[
     return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
 
 
-def _convert(view: View, record: Record, corrections: Corrections, index: int) -> None:
+def convert(view: View, record: Record, corrections: Corrections, index: int) -> None:
     """Make an unsharded database the only shard of a sharded one."""
     reasons = [
         reason for definition in record["Indexes"].values() for reason in index_refusals(definition, corrections)
     ]
     if reasons:  # an index was added after the proposer's check
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
-    if corrections:
-        levels.note_level(view, Feature.UNTRACKED_LOAD_CORRECTIONS)  # An older node would refuse the conversion.
     shard_field = {
         "Number": ORIGINAL,
         "Buckets": [[0, sharding.BUCKET_COUNT]],

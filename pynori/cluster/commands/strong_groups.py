@@ -15,8 +15,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pynori.cluster.commands import levels
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, strong, timeline, topology
 from pynori.cluster.model.database_topology import Topology
@@ -53,7 +51,6 @@ def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[s
     }
     view.put("cluster", strong.group_key(number), group)
     view.put_record({**record, strong.FIELD: {"Group": number, "Epoch": index, "Sources": list(sources)}}, index)
-    levels.note_level(view, Feature.STRONG_DATABASES)
     note_milestone(view, index)
 
 

@@ -16,8 +16,6 @@ import itertools
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import levels
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import entries_of as vector_entries
@@ -190,7 +188,5 @@ def _put_new(view: View, fields: Fields, entry: Entry) -> Entry:
         raise AlreadyExists(
             f"the name '{entry['SubscriptionName']}' is already in use in a subscription with different Id"
         )
-    if fields["group"] and "Consumers" in entry:
-        levels.note_level(view, Feature.SUBSCRIPTION_CONSUMERS)  # An older node would serve every reader.
     view.put(TABLE, key, entry)
     return entry

@@ -7,8 +7,7 @@ that a leader proposed before it was cut off is refused if it arrives later.
 from __future__ import annotations
 
 from pynori import limits
-from pynori.cluster.commands import databases, instance_files, levels
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import databases, instance_files
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import OperationFailed, RaftConcurrency
@@ -35,8 +34,6 @@ def change(view: View, fields: Fields, index: int) -> None:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the decision")
     changed = Topology(fields["topology"])
     databases.put_topology(view, record, changed, index)
-    if changed.silent:  # an older node would not know who runs a task
-        levels.note_level(view, Feature.TASK_TAKEOVER)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
     note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)

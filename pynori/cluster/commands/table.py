@@ -1,12 +1,14 @@
 """The table of all commands: the name and version that the log stores, and the function that applies each.
 
-To add a command, write its function and add a row. A row is never removed, because a log may still hold the command.
+To add a command, write its function and add a row. Commands that are no longer proposed are in
+`upgrade/cluster/commands.py`, because a stored log may still hold them.
+
 `once` and `if_unchanged`, which wrap other commands, are defined here because they need the table.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,7 +26,6 @@ from pynori.cluster.commands import (
     instance_files,
     kept_files,
     keyvalue,
-    levels,
     nodes,
     pending_commits,
     removals,
@@ -37,7 +38,6 @@ from pynori.cluster.commands import (
     tokens,
     transactions,
 )
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 
 
@@ -50,16 +50,24 @@ class Command:
     apply: Callable[[View, Fields, int], Any]  # (view, fields, raft index) -> result for the proposer
 
 
+Commands = Mapping[tuple[str, int], Command]  # by name and version
+
+
 def once(view: View, fields: Fields, index: int) -> tuple[int, Any]:
     """Apply a wrapped command, unless one was already applied under the same request id.
 
     fields: request, the id; name, version and fields of the wrapped command. Returns the raft index and the result of
     its first application.
     """
+    return apply_once(COMMANDS, view, fields, index)
+
+
+def apply_once(commands: Commands, view: View, fields: Fields, index: int) -> tuple[int, Any]:
+    """Apply `once`, with the wrapped command taken from a table."""
     known = requests.recall(view, fields["request"])
     if known is not None:
         return known
-    result = COMMANDS[(fields["name"], fields["version"])].apply(view, fields["fields"], index)
+    result = commands[(fields["name"], fields["version"])].apply(view, fields["fields"], index)
     requests.remember(view, fields["request"], index, result)
     return index, result
 
@@ -70,15 +78,15 @@ def if_unchanged(view: View, fields: Fields, index: int) -> Any:
     fields: table, key, members and digest of the value; name, version and fields of the wrapped command.
     """
     conditions.check_unchanged(view, fields)
-    levels.note_level(view, Feature.CONDITIONAL_COMMANDS)
     return COMMANDS[(fields["name"], fields["version"])].apply(view, fields["fields"], index)
 
 
-def is_known(name: str, version: int, fields: Fields) -> bool:
-    """Whether this version has the command, and the one that it wraps."""
-    if (name, version) not in COMMANDS:
+def is_known(commands: Commands, name: str, version: int, fields: Fields) -> bool:
+    """Return whether a table has the command, and the one that it wraps."""
+    if (name, version) not in commands:
         return False
-    return name not in ("once", "if_unchanged") or is_known(fields["name"], fields["version"], fields["fields"])
+    is_wrapper = name in ("once", "if_unchanged")
+    return not is_wrapper or is_known(commands, fields["name"], fields["version"], fields["fields"])
 
 
 COMMANDS: dict[tuple[str, int], Command] = {
@@ -94,31 +102,23 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("cluster.bootstrap", 1, nodes.bootstrap),
         Command("cluster.node", 1, nodes.put_node),
         Command("client_configuration.put", 1, configuration.put_client_configuration),
-        Command("compare_exchange.put", 1, compare_exchange.put_forever),
         Command("compare_exchange.put", 2, compare_exchange.put),
         Command("compare_exchange.delete", 1, compare_exchange.delete),
-        Command("compare_exchange.transact", 1, transactions.transact_untimed),
-        Command("compare_exchange.transact", 2, transactions.transact),
-        Command("compare_exchange.transact", 3, transactions.transact_unseen),
+        Command("compare_exchange.transact", 3, transactions.transact),
         Command("compare_exchange.transact", 4, transactions.transact_on_bases),
         Command("compare_exchange.decide", 1, pending_commits.decide),
         Command("compare_exchange.void", 1, transactions.void),
-        Command("compare_exchange.applied", 1, transactions.applied_alone),
         Command("compare_exchange.applied", 2, transactions.applied),
         Command("compare_exchange.count_from", 1, transactions.count_from),
         Command("compare_exchange.expire", 1, compare_exchange.expire),
         Command("compare_exchange.purge", 1, databases.purge),
-        Command("database.create", 1, databases.create_alone),
         Command("database.create", 2, databases.create),
         Command("database.create", 3, databases.create_strong),
-        Command("database.created", 1, instance_files.database_made),
         Command("database.created", 2, instance_files.instance_made),
         Command("database.update", 1, databases.update),
         Command("database.topology", 1, databases.change_topology),
-        Command("database.delete", 1, databases.delete_alone),
         Command("database.delete", 2, databases.delete),
         Command("database.delete", 3, removals.delete_database),
-        Command("database.deleted", 1, instance_files.database_removed),
         Command("database.deleted", 2, instance_files.instance_removed),
         Command("database.forget_files", 1, kept_files.forget_missing),
         Command("database.remove_instance", 1, removals.remove_instance),
@@ -127,10 +127,8 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("identity.next", 1, identities.take),
         Command("identity.seed", 1, identities.seed),
         Command("if_unchanged", 1, if_unchanged),
-        Command("index.put", 1, indexes.put),
         Command("index.put", 2, indexes.put_together),
         Command("index.put_auto", 1, indexes.put_auto),
-        Command("index.delete", 1, indexes.delete_always),
         Command("index.delete", 2, indexes.delete),
         Command("index.rolled", 1, indexes.finish_rolling),
         Command("index.set", 1, indexes.set_property),
@@ -159,7 +157,6 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("shards.revive", 1, keyvalue.revive),
         Command("shards.set_states", 1, keyvalue.set_states),
         Command("shards.start", 1, keyvalue.start),
-        Command("shards.upgrade", 1, keyvalue.upgrade),
         Command("strong.abandon", 1, strong_groups.abandon),
         Command("strong.begin", 1, conversions.make_strong),
         Command("strong.end", 1, conversions.make_eventual),

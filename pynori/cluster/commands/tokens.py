@@ -1,4 +1,4 @@
-"""Commands about API tokens, of level 4. Each token is a value of the table `cluster`, see TABLES.md.
+"""Commands about API tokens. Each token is a value of the table `cluster`, see TABLES.md.
 
 Only the hash of a token enters the log. The commands themselves protect the tokens of cluster admins.
 """
@@ -6,9 +6,7 @@ Only the hash of a token enters the log. The commands themselves protect the tok
 from __future__ import annotations
 
 from pynori import limits
-from pynori.cluster.commands import levels
 from pynori.cluster.commands.certificates import check_clearance
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.errors import AlreadyExists, LimitExceeded
 from pynori.letters import to_lower
@@ -28,7 +26,6 @@ def create(view: View, fields: Fields, index: int) -> None:
     names = {to_lower(view.get("cluster", key)["rights"]["name"]) for key in keys}
     if to_lower(name) in names or PREFIX + token["id"] in keys:
         raise AlreadyExists(f"a token named '{name}' exists already. Revoke it, or choose another name.")
-    levels.note_level(view, Feature.TOKENS)
     view.put("cluster", USED_KEY, True)
     view.put("cluster", PREFIX + token["id"], token)
 

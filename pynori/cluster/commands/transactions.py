@@ -16,8 +16,7 @@ from typing import Any
 import msgspec
 from pynori_core.documents import key_of
 
-from pynori.cluster.commands import compare_exchange, levels
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import compare_exchange
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.compare_exchange import (
     GUARD_PREFIX,
@@ -48,23 +47,14 @@ LAST_CHECKED_KEY = "last checked"
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
 
-def transact_untimed(view: View, fields: Fields, index: int) -> None:
-    """Apply version 1 of `transact`, which has no time.
-
-    Each instance gives the documents a time of its own, and the keys of their guards are spelt as their ids are.
-    """
-    transact(view, {**fields, "ticks": 0}, index)
-
-
 def transact_on_bases(view: View, fields: Fields, index: int) -> None:
-    """Apply `transact_unseen`, unless another transaction has written a document since an instance checked it.
+    """Apply `transact`, unless another transaction has written a document since an instance checked it.
 
     fields: also bases, each with the fields of a `Basis`. After RaftConcurrency, the instances have to check again.
     """
     for basis in msgspec.convert(fields["bases"], list[Basis]):
         _check_basis(view, basis)
-    transact_unseen(view, fields, index)
-    levels.note_level(view, Feature.CHECKED_TRANSACTIONS)
+    transact(view, fields, index)
 
 
 def _check_basis(view: View, basis: Basis) -> None:
@@ -93,18 +83,7 @@ def _transactions_after(view: View, record: Record, index: int) -> list[Transact
 
 def void(view: View, fields: Fields, index: int) -> int:
     """Occupy a transaction's request id, so that the transaction is never applied. It is wrapped in `once`."""
-    levels.note_level(view, Feature.CHECKED_TRANSACTIONS)
     return VOIDED
-
-
-def transact_unseen(view: View, fields: Fields, index: int) -> None:
-    """Apply `transact`, but allow a `guard` of None for a document that the client has not read. It always matches."""
-    record = view.record(fields["database"])
-    documents = [
-        {**each, "guard": _guard_index(view, record, each["id"])} if each["guard"] is None else each
-        for each in fields["documents"]
-    ]
-    transact(view, {**fields, "documents": documents}, index)
 
 
 def transact(view: View, fields: Fields, index: int) -> None:
@@ -115,14 +94,19 @@ def transact(view: View, fields: Fields, index: int) -> None:
     - database.
     - changes: of compare-exchange values, as [{key, index, value, expires}]. A value of None deletes.
     - documents: [{id, guard, document}]. A document of None deletes. `guard` is the index that the client saw in the
-      document's guard, or 0 if there was none.
+      document's guard, 0 if there was none, or None if it has not read the document, which always matches.
     - guarded: whether guards are checked and written.
     - ticks: when the transaction was proposed. Its documents get that time on every instance.
 
     Raises: ClusterTransactionConcurrency, with all expectations that do not hold. Nothing is changed then.
     """
     record = view.record(fields["database"])
-    documents: list[dict[str, Any]] = fields["documents"]
+    documents = [
+        {**document, "guard": _guard_index(view, record, document["id"])}
+        if document.get("guard", 0) is None
+        else document
+        for document in fields["documents"]
+    ]
     if documents and (is_strong(record) or conversion_of(record).stage is Stage.FENCED):
         # Each instance would write them by itself, outside the sequence of commits.
         raise ConsistencyChanged(f"database '{fields['database']}' is being converted to strong consistency")
@@ -279,11 +263,6 @@ def _violation(id: str, kind: str, expected: int, actual: int) -> dict[str, Any]
 # ---------------------------------------------------------------- what is applied
 
 
-def applied_alone(view: View, fields: Fields, index: int) -> None:
-    """Drop the transactions that a database's only instance has applied (version 1). fields: database, until."""
-    _forget(view, group_id(view.record(fields["database"])), fields["until"])
-
-
 def applied(view: View, fields: Fields, index: int) -> None:
     """Record that an instance has applied the transactions up to a raft index. fields: database, node, until."""
     record = view.record(fields["database"])
@@ -306,7 +285,7 @@ def forget_applied(view: View, record: Mapping[str, Any]) -> None:
         view.put("transactions_applied", group, still)
     until = min(still.get(tag, 0) for tag in nodes)
     if until:
-        _forget(view, group, until)
+        forget_until(view, group, until)
 
 
 def forget_group(view: View, group: str) -> None:
@@ -317,7 +296,8 @@ def forget_group(view: View, group: str) -> None:
     view.delete("transactions_applied", group)
 
 
-def _forget(view: View, group: str, until: int) -> None:
+def forget_until(view: View, group: str, until: int) -> None:
+    """Drop the transactions of a group up to a raft index."""
     for place in view.keys(TRANSACTIONS, f"{group}/"):
         if transaction_index(place) <= until:
             view.delete_existing(TRANSACTIONS, place)

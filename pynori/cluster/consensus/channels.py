@@ -19,7 +19,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import Forbidden, Unavailable
-from pynori.runtime.net.channel import Channel, ChannelClosed, Receiver, connect
+from pynori.runtime.net.channel import Channel, ChannelClosed, OtherProtocol, Receiver, connect
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
@@ -42,6 +42,7 @@ class _Peer:
         "is_opening",
         "is_unwelcome",
         "lost_at",
+        "mismatch",
         "next_try",
         "url",
     )
@@ -54,6 +55,7 @@ class _Peer:
         self.is_opening = False
         self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed, or is old
         self.backoff = Backoff(limits.PEER_RETRY_MS_MIN, limits.PEER_RETRY_MS_MAX)
+        self.mismatch = ""  # the error of the last attempt, if the node has another protocol number
         self.next_try = 0.0
         self.lost_at: float | None = None  # since when there is no channel; None: there is one, or never was
 
@@ -249,6 +251,10 @@ class Channels(ABC):
         """Whether there is a channel, by raft id."""
         return {node_id: peer.channel is not None and peer.channel.is_open for node_id, peer in self._peers.items()}
 
+    def mismatches(self) -> dict[int, str]:
+        """Return the nodes that have another protocol number by raft id, each with an error that names the releases."""
+        return {node_id: peer.mismatch for node_id, peer in self._peers.items() if peer.mismatch}
+
     def peers(self) -> dict[int, tuple[bool, float | None]]:
         """Return by raft id whether a channel is open, and for how many seconds it has been lost, or None."""
         now = asyncio.get_running_loop().time()
@@ -293,6 +299,7 @@ class Channels(ABC):
             if earlier is not None and earlier.is_open:
                 earlier.close("another channel replaces it")
             peer.backoff.reset()
+            peer.mismatch = ""
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:
                 peer.channel.close("the node has left the cluster")
@@ -301,8 +308,10 @@ class Channels(ABC):
             else:
                 self.on_change(node_id, True)
         except ChannelClosed as error:
-            if not peer.backoff.last_ms:
+            mismatch = error.message if isinstance(error, OtherProtocol) else ""
+            if not peer.backoff.last_ms or mismatch not in ("", peer.mismatch):
                 log.warn("cluster", f"node at {peer.url} cannot be reached: {error}")
+            peer.mismatch = mismatch
             peer.next_try = asyncio.get_running_loop().time() + peer.backoff.next_ms() / 1_000
             self._open_later(node_id, peer)
         finally:

@@ -31,6 +31,7 @@ class Proposal(msgspec.Struct, array_like=True):
     name: str  # of the command
     version: int
     fields: dict[str, Any]
+    protocol: int = 0  # of the proposer, which decides what the command means; 0 in an entry without the number
 
 
 encode_proposal = msgspec.msgpack.Encoder().encode

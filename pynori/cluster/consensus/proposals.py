@@ -19,6 +19,7 @@ from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.commands.view import Fields
 from pynori.cluster.consensus.entries import Proposal, encode_proposal
 from pynori.errors import LimitExceeded, NoLeader, OutcomeNotKnown, Overloaded, PynoriError
+from pynori.protocol.hello import PROTOCOL
 
 Agreed = tuple[int, Any]  # raft index of the command, and what it returned
 
@@ -95,7 +96,7 @@ class Proposals:
                 f"{limits.STATE_COMMANDS_WAITING_MAX} changes are already waiting (STATE_COMMANDS_WAITING_MAX)"
             )
         self._last_number = number = self._last_number + 1
-        proposal = Proposal(self._process, number, 0, COMMANDS[(name, version)].name, version, dict(fields))
+        proposal = Proposal(self._process, number, 0, COMMANDS[(name, version)].name, version, dict(fields), PROTOCOL)
         data = encode_proposal(proposal)
         if len(data) > limits.STATE_COMMAND_SIZE_BYTES_MAX:
             _check_size(len(data), fields["fields"] if name == "once" else fields)

@@ -23,7 +23,10 @@ from pynori.cluster.model.compare_exchange import EXPIRY, VALUES, group_of
 from pynori.cluster.raft.membership import MembershipChange, decode_change
 from pynori.cluster.raft.types import ChangeRefused, Entry, EntryKind, Membership, Superseded
 from pynori.errors import OperationFailed, OutcomeNotKnown, PynoriError, StorageFailed
+from pynori.protocol.hello import PROTOCOL
 from pynori.runtime.reporting import log
+from pynori.upgrade.cluster import levels
+from pynori.upgrade.cluster.commands import stored_commands
 
 
 @dataclass(slots=True)
@@ -73,7 +76,8 @@ class StateMachine:
         proposal = decode_proposal(entry.data)
         if proposal.since and self._recent.was_applied(proposal):
             return
-        if not is_known(proposal.name, proposal.version, proposal.fields):
+        commands = COMMANDS if proposal.protocol == PROTOCOL else stored_commands(proposal.protocol)
+        if not is_known(commands, proposal.name, proposal.version, proposal.fields):
             # Passing over it would leave this node with another state than those that know it.
             raise StorageFailed(
                 f"entry {entry.index} is '{proposal.name}' {proposal.version}, which this version does not support"
@@ -83,7 +87,7 @@ class StateMachine:
         try:
             if proposal.since and self._recent.is_too_old(proposal, entry.index):
                 raise OutcomeNotKnown(f"it is too late to tell whether the cluster agreed on '{proposal.name}'")
-            command = COMMANDS[(proposal.name, proposal.version)]
+            command = commands[(proposal.name, proposal.version)]
             result = entry.index, command.apply(view, proposal.fields, entry.index)
         except (EngineError, OSError, MemoryError) as error:
             if not isinstance(error, PynoriError):
@@ -103,6 +107,7 @@ class StateMachine:
         change = decode_change(entry.kind, entry.data)
         view = View(self.tables, applied.changes, self._store, entry.term)
         try:
+            levels.check_newcomer(view, change)
             check_membership(view, change)
             applied.membership = self._change_raft(change, entry.index)
         except Superseded:
@@ -111,6 +116,7 @@ class StateMachine:
             log.warn("cluster", f"a membership change was refused: {error}")
             return
         change_membership(view, change, entry.index)
+        levels.note_change(view, change)
         applied.changes.update(view.changes)
 
     def publish(self, applied: Applied) -> None:

@@ -34,6 +34,7 @@ from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.files.replacement import finish_replacement, replace_files
 from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
+from pynori.upgrade.cluster.notes import convert_notes
 
 # Changes of one transaction: (table, key) -> the new value, bytes in a table of LARGE_TABLES; None to remove.
 Changes = Mapping[tuple[str, str], Any]
@@ -172,6 +173,7 @@ class Store:
             for table in tables:
                 for key, value in txn.tree(self._tree(table)).items():
                     loaded.tables[table][bytes(key).decode("utf-8")] = msgspec.json.decode(bytes(value))
+        convert_notes(loaded.tables)
         return loaded
 
     def begin(self, node: Mapping[str, Any], membership: Membership, index: int) -> None:
@@ -182,7 +184,7 @@ class Store:
             txn.tree(_STATE_TREE).put(_NODE_KEY, msgspec.json.encode(node))
 
     def adopt(self, node: Mapping[str, Any], membership: Membership) -> None:
-        """Make the state of an earlier version, which had no log, the state of this node."""
+        """Give the stored tables a node and an empty log. Unlike `begin`, this keeps them."""
         with self._env.write() as txn:
             index = _number(txn.tree(_STATE_TREE).get(_APPLIED_KEY))
             self._put_start(txn, index, 1, membership)

@@ -47,14 +47,14 @@ class _News(msgspec.Struct, array_like=True, frozen=True):
 
 
 class _Frame(msgspec.Struct, array_like=True, frozen=True):
-    """One message on the wire. What later versions add comes behind this, and is passed over here."""
+    """One message on the wire."""
 
     kind: SwimKind
     number: int
     source: int
     subject: int
     news: list[_News]
-    clock: Any = None  # the sender's `Reading`; version 0.1 sends none
+    clock: Any = None  # the sender's `Reading`
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -100,7 +100,7 @@ class Transaction(msgspec.Struct, frozen=True):
     first: int  # number of its first document command among those of all transactions of the database
     guarded: bool
     commands: list[DocumentCommand]
-    ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
+    ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0 if that is not known
     checked: CheckedVersions | msgspec.UnsetType = msgspec.UNSET  # unless it overwrites
     has_precedence: bool | msgspec.UnsetType = msgspec.UNSET  # True for a session's transaction with `checked`
 

@@ -277,7 +277,7 @@ def with_added(topology: Topology, tags: Sequence[str]) -> Topology:
 def with_additions(before: Topology, changed: Topology) -> Topology:
     """Return `changed` with the instances that `before` lacks listed in `Added`.
 
-    The proposer of a change calls this. A command must not, because nodes below level 5 would store something else.
+    The proposer of a change calls this. A command must not, because entries in stored logs would change their meaning.
     """
     return with_added(changed, [tag for tag in changed.instances if tag in before.added or tag not in before.instances])
 
@@ -328,8 +328,8 @@ def add(topology: Topology, tag: str, asked_mentor: str | None = None, grows: bo
 def remove(topology: Topology, tag: str, shrinks: bool = True) -> Topology:
     """Remove the instance on `tag`. If it was the last Member, a Rehab or else a Promotable takes its place.
 
-    `shrinks` lowers the replication factor. Commands of all levels apply this, so it leaves alone the fields that nodes
-    below level 4 do not know.
+    `shrinks` lowers the replication factor. Entries of stored logs are applied with this function, so it must not begin
+    to change further fields.
     """
     if tag not in topology.instances:
         raise InvalidArgument(f"node '{tag}' has no instance of the database")

@@ -18,7 +18,6 @@ from pynori.cluster.model import topology
 PREFIX: Final = "kv/"
 NODES: Final = "kv/nodes"
 LAYOUT: Final = "kv/layout"  # from the first use on
-FORMAT: Final = "kv/format"  # once the shards may hold entries of format 2
 LEAST_TERM: Final = "kv/least_term"  # of all shards, in a cluster that was re-formed, or restored from another
 REFORMED_AT: Final = "kv/reformed_at"
 PLAN: Final = "kv/plan"

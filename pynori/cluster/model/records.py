@@ -106,21 +106,6 @@ def check_name(name: object) -> str:
     return name
 
 
-def has_schemas(record: Record) -> bool:
-    """Return whether a record has an enabled schema, which an earlier node would ignore."""
-    return enables_schema(record.get("SchemaValidation"))
-
-
-def enables_schema(configuration: object) -> bool:
-    """Return whether a value of `SchemaValidation` enables a schema. Version 0.2.0 stored it unchecked."""
-    if not isinstance(configuration, dict) or configuration.get("Disabled"):
-        return False
-    definitions = configuration.get("ValidatorsPerCollection")
-    if not isinstance(definitions, dict):
-        return False
-    return any(isinstance(definition, dict) and not definition.get("Disabled") for definition in definitions.values())
-
-
 def checked_lock_mode(lock_mode: object) -> str:
     """Return a database's lock mode as a string, or raise InvalidArgument if it is not a known one."""
     if lock_mode not in _LOCK_MODES:

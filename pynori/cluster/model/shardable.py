@@ -3,13 +3,12 @@
 Such an index either writes its results to a collection, or makes an *untracked load*: it loads another document with
 `noTracking`, so a shard cannot check that this document is in the same bucket.
 
-The state machine runs this check too, and all nodes must reach the same result for a log entry, whatever their
-versions. So it never parses a script: it searches the text of a definition, as version 0.3.0 does. That search also
-matches in comments and strings. For such a false match, the proposer puts a *correction* into the command, once all
-nodes know corrections.
+The state machine runs this check too, and an entry of a stored log must keep its result. So it never parses a script:
+it searches the text of a definition. That search also matches in comments and strings. For such a false match, the
+proposer puts a *correction* into the command.
 
-What the search misses, such as `noTracking['load']`, is not corrected. Version 0.3.0 accepts such an index, and its
-entries are right as long as it loads within a bucket.
+What the search misses, such as `noTracking['load']`, is not corrected. Such an index is accepted, and its entries are
+right as long as it loads within a bucket.
 """
 
 from __future__ import annotations

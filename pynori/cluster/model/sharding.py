@@ -297,7 +297,7 @@ def group_name(database: str, number: int) -> str:
 def is_shard(record: Mapping[str, Any]) -> bool:
     """Return whether a record is that of a group of a sharded database.
 
-    Earlier versions stored unknown fields as clients sent them, so the name of a field alone proves nothing.
+    A stored record may have unknown fields as clients sent them, so the name of a field alone proves nothing.
     """
     shared = record.get(SHARDED_DATABASE)
     return isinstance(shared, dict) and "Resharding" in shared and isinstance(record.get(SHARD), dict)

@@ -1,6 +1,6 @@
 """Reads single values of a stored record without ever raising.
 
-Earlier versions stored much of what clients sent without a check, and the state machine reads records too, where an
+A stored record may hold what clients sent without a check, and the state machine reads records too, where an
 exception would stop the cluster. So a value that is missing, null or of another type reads as empty.
 """
 

@@ -21,13 +21,13 @@ class TaskDefinition:
         self.stored: Final = stored
         self.id: Final = as_integer(stored.get("TaskId"))
         self.name: Final = str(stored.get("Name") or "")
-        self.stored_name: Final[Any] = stored.get("Name")  # for responses; version 0.1 has stored values of any type
+        self.stored_name: Final[Any] = stored.get("Name")  # for responses; a stored one may be of any type
         self.is_disabled: Final = bool(stored.get("Disabled"))
         self.mentor: Final = str(stored.get("MentorNode") or "")  # the tag of the node that should run it
         self.is_pinned: Final = bool(stored.get("PinToMentorNode"))
         string_name = stored.get("ConnectionStringName")
         self.connection_string_name: Final = string_name if isinstance(string_name, str) else None
-        # The id under which it has its status. It stays as it is stored, so that all versions form the same keys.
+        # The id under which it has its status. It stays as it is stored, so that stored statuses keep their keys.
         self.status_id: Final[int] = stored.get(FIRST_ID) or stored.get("TaskId", 0)
 
 

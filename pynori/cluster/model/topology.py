@@ -21,6 +21,7 @@ import msgspec
 from pynori import limits
 from pynori.cluster.raft.membership import ChangeKind, MembershipChange, NodeChange
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.protocol.hello import PROTOCOL
 
 MEMBER, PROMOTABLE, WATCHER = "Member", "Promotable", "Watcher"
 DRAINED = "drained"  # a field that is true in a node which is to serve no clients and lead nothing
@@ -42,9 +43,9 @@ class _Context(msgspec.Struct, omit_defaults=True):
 
     tag: str
     node: Node | None  # None: it leaves
-    leaves_groups: bool = False  # a leaving node's instances are removed too; an earlier version kept them
-    guard: Guard | None = None  # from level 4 on
-    level: int | None = None  # of a node that joins, from level 4 on
+    leaves_groups: bool = False  # a leaving node's instances are removed too
+    guard: Guard | None = None  # of a removal or a demotion
+    protocol: int = 0  # of the proposer
 
 
 def first(tag: str, node_id: int, url: str) -> dict[str, Any]:
@@ -97,18 +98,16 @@ def check_tag(tag: str) -> str:
     return tag
 
 
-def addition(
-    tag: str, node_id: int, url: str, role: str, guard: Guard | None = None, level: int | None = None
-) -> MembershipChange:
+def addition(tag: str, node_id: int, url: str, role: str, guard: Guard | None = None) -> MembershipChange:
     """The change by which a node joins, or gets another role or address."""
     kind = ChangeKind.ADD_VOTER if role == MEMBER else ChangeKind.ADD_LEARNER
-    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard, level=level)
+    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard, protocol=PROTOCOL)
     return MembershipChange((NodeChange(kind, node_id),), context=msgspec.json.encode(context))
 
 
 def removal(tag: str, node_id: int, guard: Guard | None = None) -> MembershipChange:
     """The change by which a node leaves, and with it its instances of databases."""
-    context = _Context(tag, None, leaves_groups=True, guard=guard)
+    context = _Context(tag, None, leaves_groups=True, guard=guard, protocol=PROTOCOL)
     return MembershipChange((NodeChange(ChangeKind.REMOVE, node_id),), context=msgspec.json.encode(context))
 
 
@@ -116,14 +115,6 @@ def guard_of(change: MembershipChange) -> tuple[str, bool, Guard] | None:
     """Return the tag that a change is about, whether that node leaves, and the change's guard; None without one."""
     context = msgspec.json.decode(change.context, type=_Context) if change.context else None
     return None if context is None or context.guard is None else (context.tag, context.node is None, context.guard)
-
-
-def newcomer_of(change: MembershipChange) -> tuple[int, str] | None:
-    """Return the level and the address of the node that joins by a change; None if the change names no level."""
-    context = msgspec.json.decode(change.context, type=_Context) if change.context else None
-    if context is None or context.level is None or context.node is None:
-        return None
-    return context.level, context.node["url"]
 
 
 def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -> tuple[dict[str, Any], str]:

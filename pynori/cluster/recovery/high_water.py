@@ -33,7 +33,7 @@ class HighWater:
         """`owner` tells apart stores that use one folder in turn, such as a database and a later one of its name."""
         name = os.fsencode(folder.absolute()) + b"\0" + owner.encode()
         self._key = int.from_bytes(hashlib.blake2b(name, digest_size=8).digest())
-        first_slot = self._key % _SLOTS  # the only one that version 0.2.0 uses
+        first_slot = self._key % _SLOTS
         second_slot = self._key // _SLOTS % _SLOTS
         self._offsets = (first_slot * _SLOT.size, second_slot * _SLOT.size)
         self._noted_position = -1  # the last one that this object has written

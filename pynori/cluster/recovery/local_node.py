@@ -28,6 +28,3 @@ class LocalNode(Protocol):
 
     def away(self) -> list[str]:
         """Return the tags of the other nodes that cannot be reached from here."""
-
-    def were_all_upgraded(self, level: int) -> bool:
-        """Return whether each other node had a feature level when it last spoke, also before this start."""

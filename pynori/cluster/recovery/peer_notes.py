@@ -1,9 +1,7 @@
 """Stores what a node has learnt from its peers and needs after a restart, when those peers may be down.
 
-There are three such facts:
+There are two such facts:
 
-- The feature level of each peer. A node assumes a power cut only if the missing peer is recent enough to reveal a
-  rollback when it returns, and a missing peer cannot be asked.
 - The *rivals*: peers that wrongly say that this node was removed (`state/removal_notices.py`). A node that forgot them
   would believe them after its next restart.
 - The incarnation of each node (`incarnations.py`).
@@ -15,7 +13,6 @@ its cluster. A missing or damaged file counts as empty.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -32,7 +29,6 @@ class PeerNotes(msgspec.Struct, frozen=True):
 
     node_id: int  # the node that has made the notes
     rivals: frozenset[int] = frozenset()
-    levels: dict[int, int] = {}  # the feature level that each peer reported last
     incarnations: dict[int, int] = {}  # the highest that is known of each node, also of this one
 
 
@@ -55,10 +51,6 @@ class PeerNotebook:
         """Start with empty notes if this node has got another raft id."""
         if node_id != self.notes.node_id:
             self.notes = PeerNotes(node_id)
-
-    def set_levels(self, levels: Mapping[int, int]) -> None:
-        """Replace the feature levels of the peers."""
-        self._replace(msgspec.structs.replace(self.notes, levels=dict(levels)))
 
     def set_rivals(self, rivals: frozenset[int]) -> None:
         """Replace the set of rivals."""

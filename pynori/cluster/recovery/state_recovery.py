@@ -18,7 +18,6 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.commands import cdc_slots
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.task_definitions import all_tasks
@@ -185,7 +184,7 @@ class StateRecovery:
         try:
             peer = msgspec.convert(hello, _PeerHello)
         except msgspec.ValidationError:
-            return  # Earlier versions do not send these fields.
+            return  # A malformed hello proves nothing, so the guard stays as it is.
         if topology.is_removed(self._node.topology, peer.id):
             return
         self.incarnations.note_callers(hello)
@@ -206,8 +205,6 @@ class StateRecovery:
         return not driver.leaders.has_any
 
     def _note_common_reboot(self, peer_id: int) -> None:
-        if not self._node.were_all_upgraded(Feature.REBOOT_REPORTS):
-            return  # A missing node of an older version would not reveal a rollback when it returns.
         driver = self._node.driver
         self.power_cut.note_reboot(peer_id, driver.node_id, driver.membership.voters, _now())
         driver.guard.shorten_wait(self.power_cut.trust_files_at)

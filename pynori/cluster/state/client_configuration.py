@@ -43,7 +43,7 @@ class ClientConfiguration:
     def id_separator(self, own: dict[str, Any] | None) -> str:
         """Return the separator of a database with this configuration: its own, else the server's, else a slash.
 
-        Earlier releases stored any string. One that is not a separator is skipped.
+        A stored configuration may hold any string. One that is not a separator is skipped.
         """
         _, server_wide = self.get()
         for configuration in (own or {}, server_wide or {}):

@@ -1,8 +1,7 @@
 """This node's copy of the cluster's state: creates its components, opens and closes them, and joins other clusters.
 
 `ClusterState` connects the Raft driver, the gossip, and one component for each subject, such as `records` and
-`certificates`. It tells listeners of each applied change, and tracks the *level* of each other node, which says which
-commands its version knows (`commands/levels.py`).
+`certificates`. It tells listeners of each applied change.
 
 A new node is *passive*: it belongs to no cluster. It either founds one with itself as node A, or is invited into
 another. A node that is removed from its cluster becomes passive again. Joining, being removed and recovering from a
@@ -20,7 +19,7 @@ from typing import Any, Generic, ParamSpec
 from pynori_core.base import CorruptError, EngineError
 
 from pynori import limits
-from pynori.cluster.commands import certificates, levels, tokens
+from pynori.cluster.commands import certificates, tokens
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
@@ -53,9 +52,9 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand, guid
 from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
+from pynori.upgrade.cluster import levels
+from pynori.upgrade.cluster.unlogged_state import adopt_unlogged_state
 
-# The feature level of this version: which commands, tasks and frames it knows. A hello without one has level 1.
-LEVEL = levels.NEWEST
 P = ParamSpec("P")
 
 
@@ -103,10 +102,10 @@ class ClusterState(Replica):
         self.gossip = Gossip(clock, rand, probe_ms)
         self._receive_report: Callable[[bytes], None] = lambda payload: None
 
-        self.records = DatabaseRecords(self, rand, self.supports, self.were_all_upgraded)
+        self.records = DatabaseRecords(self, rand)
         self.sharded = ShardedDatabases(self)
         self.files = InstanceFiles(self)
-        self.definitions = Definitions(self, self.supports)
+        self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
         self.certificates = Certificates(self)
         self.tokens = Tokens(self)
@@ -127,7 +126,6 @@ class ClusterState(Replica):
         self._election_ms = election_ms
         self._operation_ms = operation_ms
         self._tasks = Tasks()
-        self._levels: dict[int, object] = {}  # the feature level that each other node last reported, by Raft id
         self.recovery = StateRecovery(self, directory, self._tasks, rand, trusts_power_cuts)
         self.disk_hangs = False  # whether the disk that holds this state hangs
         self.has_lost_files = False  # whether this state's files were lost while they were open
@@ -269,7 +267,6 @@ class ClusterState(Replica):
             "node": self.node_tag,
             "id": node_id,
             "url": self.url,
-            "level": LEVEL,
             "log": self.driver.position,
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
@@ -286,44 +283,6 @@ class ClusterState(Replica):
 
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
-
-    def require_upgraded(self, feature: str, level: int) -> None:
-        """Raise OperationFailed if a node is known to be below a feature level, since a new command would stop it."""
-        if older := self.nodes_below(level):
-            raise OperationFailed(
-                f"every node must support {feature}, but node {', '.join(older)} runs an older version. "
-                f"Upgrade node {', '.join(older)} first."
-            )
-
-    def nodes_below(self, level: int) -> list[str]:
-        """Return the tags of the nodes that have reported a lower level since this node started."""
-        nodes = topology.nodes(self.topology)
-        return [tag for tag, node in nodes.items() if self._levels.get(node["id"], LEVEL) in range(level)]
-
-    def knows_all_levels(self) -> bool:
-        """Whether each other node has told its level since this one started."""
-        others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
-        return others <= self._levels.keys()
-
-    @property
-    def used_level(self) -> int:
-        """The level that a node needs to apply this cluster's log; 0 until an entry of level 4 or later is applied."""
-        return int(self.tables["cluster"].get(levels.KEY, 0))
-
-    async def supports(self, level: int) -> bool:
-        """Return whether every node is known to have a level. Those that have not told theirs yet are asked."""
-        if level <= self.used_level:
-            return True
-        told_ids = {self.driver.node_id, *self._levels}
-        untold_urls = [node["url"] for node in topology.nodes(self.topology).values() if node["id"] not in told_ids]
-        for identity in await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in untold_urls)):
-            if identity is not None and identity.is_told:
-                self._levels[identity.id] = identity.level
-        return self.is_known_to_support(level)
-
-    def is_known_to_support(self, level: int) -> bool:
-        """Return whether every node is known to have a level, without asking any."""
-        return level <= self.used_level or (level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level))
 
     def _name_peers(self) -> None:
         """Pass the current list of other nodes to the transport, the recovery guard and the gossip."""
@@ -344,24 +303,8 @@ class ClusterState(Replica):
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Return the channel for Raft that another node opens. Raises Forbidden if it is of another cluster."""
         channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
-        if isinstance(node_id := hello.get("id"), int):
-            self._levels[node_id] = level = hello.get("level", 1)
-            if isinstance(level, int):
-                self._note_level(node_id, level)
         self.recovery.hear_hello(hello)
         return channel
-
-    def _note_level(self, node_id: int, level: int) -> None:
-        """Store a peer's level for later starts, and drop those of removed nodes."""
-        reported_levels = self.recovery.peers.notes.levels | {node_id: level}
-        kept = {peer: reported_levels[peer] for peer in reported_levels if not topology.is_removed(self.topology, peer)}
-        self.recovery.peers.set_levels(kept)
-
-    def were_all_upgraded(self, level: int) -> bool:
-        """Return whether each other node had a level when it last spoke, also before this start."""
-        others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
-        noted_levels = self.recovery.peers.notes.levels
-        return all(max(self.used_level, noted_levels.get(node_id, 0)) >= level for node_id in others)
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
         """Return the channel on which another node sends a snapshot. Raises: Forbidden, Unavailable."""
@@ -520,12 +463,8 @@ def _load(store: Store, rand: Rand) -> Loaded:
     node_id = _new_id(rand)
     node = {"server_id": guid(rand), "topology_id": guid(rand), "tag": FIRST_TAG, "id": node_id}
     membership = Membership(frozenset((node_id,)))
-    identity = loaded.tables["cluster"].get("identity")
-    if identity is None:
+    if not adopt_unlogged_state(store, loaded, node, membership):
         store.begin(node, membership, 1)
-    else:
-        # The state of a version that had no other nodes.
-        store.adopt({**node, "server_id": identity["server_id"], "topology_id": identity["topology_id"]}, membership)
     return store.load(SMALL_TABLES)
 
 

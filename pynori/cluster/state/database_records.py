@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster.commands import kept_files, supervisor
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import kept_files
 from pynori.cluster.model import database_topology, records, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
@@ -28,17 +27,8 @@ class DatabaseRecords:
     it says otherwise.
     """
 
-    def __init__(
-        self,
-        replica: Replica,
-        rand: Rand,
-        supports: Callable[[int], Awaitable[bool]],
-        were_all_upgraded: Callable[[int], bool],
-    ) -> None:
-        """`supports` tells whether all nodes know a level, and `were_all_upgraded` whether they did when last heard."""
+    def __init__(self, replica: Replica, rand: Rand) -> None:
         self._replica = replica
-        self._supports = supports
-        self._were_all_upgraded = were_all_upgraded
         self._rand = rand
         # A lock for each record, so that this node's updates do not conflict and have to be repeated. A lock disappears
         # when nobody uses it.
@@ -139,8 +129,6 @@ class DatabaseRecords:
         self.check_creation()
         replica = self._replica
         await replica.found()
-        if is_strong:
-            await self.require_strong_support()
         ids = (base64_id(self._rand), base64_id(self._rand))
         named = database_topology.named_members(Topology.of_record(given))
         nodes = topology.nodes(replica.topology)
@@ -170,7 +158,8 @@ class DatabaseRecords:
                 expected_index = record["Etag"]
                 earlier_mode = strong.setting_of(record)
                 change(record)
-                await self._settle_mode(record, earlier_mode)
+                if earlier_mode == strong.STRONG and not strong.setting_of(record):  # It keeps its consistency.
+                    record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
                 fields = {"name": name, "record": record, "expected_index": expected_index}
                 try:
                     index, _ = await self._replica.driver.propose("database.update", fields)
@@ -180,21 +169,6 @@ class DatabaseRecords:
                 else:
                     return index
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
-
-    async def _settle_mode(self, changed: Record, earlier_mode: str) -> None:
-        """Keep the consistency of a changed record that names none, and refuse one that it cannot have."""
-        if earlier_mode == strong.STRONG and not strong.setting_of(changed):
-            changed["Settings"] = strong.with_setting(changed["Settings"], earlier_mode)
-        elif earlier_mode != strong.STRONG and strong.is_wanted(changed):
-            await self.require_strong_support()
-
-    async def require_strong_support(self) -> None:
-        """Raise OperationFailed unless every node is known to apply the commands of strong databases."""
-        if not (await self._supports(Feature.STRONG_DATABASES) or self._were_all_upgraded(Feature.STRONG_DATABASES)):
-            raise OperationFailed(
-                "a strong database needs version 0.4.0 or later on every node, but a node runs an older version or "
-                "has not told its version. Upgrade or start it first; `pynori cluster status` lists the nodes."
-            )
 
     async def change_topology(self, name: str, change: Callable[[Topology], Topology]) -> int:
         """Store the topology that `change` returns for the current one, and return the raft index.
@@ -227,35 +201,19 @@ class DatabaseRecords:
         self, name: str, before: Topology, tag: str, terms: Terms, step: Delete, reason: str, at: str
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
-        shrinks, hard = not terms.keeps_factor, not terms.keeps_files
-        if await self._supports(Feature.GUARDED_REMOVALS):
-            fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before.stamp}
-            fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
-            if not hard and await self._can_note_kept_files():
-                fields["notes_kept_files"] = True
-            await self._replica.driver.propose("database.remove_instance", fields)
-            return
-        # Some node is too old for that command, so use earlier ones. Of those, only the supervisor's both checks the
-        # topology and deletes files.
-        changed = database_topology.hand_over(before, tag, step.keeper, shrinks)
-        is_suspended = (self._replica.tables["cluster"].get(supervisor.SETTINGS) or {}).get("suspended")
-        if hard and step.covered is not None and not is_suspended:
-            fields = {"name": name, "topology": changed.stored, "expected_index": before.stamp, "at": at}
-            fields |= {"term": self._replica.driver.term, "deleted": {tag: step.covered}}
-            fields["decisions"] = [{"kind": "Remove", "tag": tag, "reason": reason}]
-            await self._replica.driver.propose("supervisor.change", fields)
-            return
-        if not hard or (step.loss and not terms.force):
-            await self.replace_topology(name, before, changed)
-            return
-        promoted = database_topology.promote(before, step.keeper)
-        await self.replace_topology(name, before, database_topology.leave(promoted, tag, False, shrinks))
-        await self.delete(name, hard=True, nodes=[tag])
-
-        def finish(known: Topology) -> Topology:
-            return database_topology.with_factor(database_topology.not_leaving(known, tag), changed.replication_factor)
-
-        await self.change_topology(name, finish)
+        fields = {
+            "name": name,
+            "node": tag,
+            "keeper": step.keeper,
+            "expected_index": before.stamp,
+            "hard": not terms.keeps_files,
+            "notes_kept_files": terms.keeps_files,
+            "covered": step.covered,
+            "shrinks": not terms.keeps_factor,
+            "reason": reason,
+            "at": at,
+        }
+        await self._replica.driver.propose("database.remove_instance", fields)
 
     async def delete(
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,
@@ -265,27 +223,22 @@ class DatabaseRecords:
 
         With `hard`, each node that is not in `spared` removes its files too (see `InstanceFiles`). With
         `keeps_permissions`, certificates keep their access to the name, for the next attempt after a failed creation or
-        restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp, but this is
-        checked only if all nodes have level 4.
+        restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         if keeps_permissions:
             fields["keeps_permissions"] = True
         # This node spares itself only if it runs in memory, and then it has no files to keep.
         keeps_files = not hard or any(tag != self._replica.node_tag for tag in fields["spared"])
-        if keeps_files and await self._can_note_kept_files():
+        if keeps_files:
             fields["notes_kept_files"] = True
         version = 2
-        if expected_index is not None and await self._supports(Feature.GUARDED_REMOVALS):
+        if expected_index is not None:
             version = 3
             fields["expected_index"] = expected_index
         index, existed = await self._replica.driver.propose("database.delete", fields, version)
         await self.purge()
         return index, bool(existed)
-
-    async def _can_note_kept_files(self) -> bool:
-        """Return whether all nodes would store the note, including those that are down now."""
-        return self._were_all_upgraded(Feature.KEPT_FILES) or await self._supports(Feature.KEPT_FILES)
 
     async def purge(self) -> None:
         """Remove the values that deleted databases have left, in steps, so that other commands can come in between."""

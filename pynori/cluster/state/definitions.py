@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.commands.levels import Feature
-from pynori.cluster.model.shardable import CORRECTIONS, Corrections, find_corrections
+from pynori.cluster.model.shardable import CORRECTIONS, find_corrections
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state.replica import Replica
 from pynori.letters import to_lower
@@ -15,10 +14,8 @@ from pynori.letters import to_lower
 class Definitions:
     """Reads and changes the definitions. `kind` is "Analyzers" or "Sorters"."""
 
-    def __init__(self, replica: Replica, supports: Callable[[int], Awaitable[bool]]) -> None:
-        """`supports` tells whether all nodes know the commands of a level."""
+    def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._supports = supports
 
     def index_tables(self, db: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
         """`Indexes` and `AutoIndexes` of a database's record, shared: not to be changed."""
@@ -28,15 +25,10 @@ class Definitions:
     async def change_indexes(self, command: str, fields: Mapping[str, Any], version: int = 1) -> tuple[int, Any]:
         """Propose one of the commands of `commands/indexes.py`; returns the raft index and the command's result."""
         if command == "index.put" and is_shard(self._replica.record(fields["database"])):
-            corrections = await self.corrections_for(fields["definitions"])
+            corrections = find_corrections(fields["definitions"])
             if corrections:
                 fields = {**fields, CORRECTIONS: corrections}
         return await self._replica.driver.propose(command, fields, version)
-
-    async def corrections_for(self, indexes: Iterable[Mapping[str, Any]]) -> Corrections:
-        """Return the corrections of `model/shardable.py` for these definitions, or none while a node may lack them."""
-        corrections = find_corrections(indexes)
-        return corrections if corrections and await self._supports(Feature.UNTRACKED_LOAD_CORRECTIONS) else {}
 
     def settings(self, db: str) -> Mapping[str, str | None]:
         """The settings of a database's record, which hold for its indexes; shared: not to be changed."""

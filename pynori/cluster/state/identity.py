@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 
 from pynori import limits
-from pynori.cluster.state.questions import ask_node, lacks_operation
+from pynori.cluster.state.questions import ask_node
 from pynori.errors import PynoriError
 from pynori.runtime.net.sockets import ClientTls
 
@@ -15,22 +15,16 @@ OPERATION = "identity"
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """A node's response to the question who it is. A node below level 4 cannot respond, and gets the defaults."""
+    """A node's response to the question who it is."""
 
     topology: str = ""  # the id of its cluster
     id: int = 0  # its raft id
     node: str = ""  # its tag
     url: str = ""
-    level: int = 0
     can_vote: bool = True  # it knows of nothing that keeps it from storing entries and voting
     applied: int | None = None  # its raft index
     has_run_on: bool = False  # see `removal_notices.py`
     asker_at: str | None = None  # the address from which the node that `starts_as` names is connected to this one
-
-    @property
-    def is_told(self) -> bool:
-        """Whether the node has said who it is."""
-        return bool(self.id)
 
 
 async def identify(url: str, tls: ClientTls | None, hello: dict[str, object] | None = None) -> Identity | None:
@@ -38,7 +32,5 @@ async def identify(url: str, tls: ClientTls | None, hello: dict[str, object] | N
     try:
         async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
             return msgspec.convert(await ask_node(url, OPERATION, hello or {}, tls), Identity)
-    except PynoriError as error:
-        return Identity() if lacks_operation(error) else None
-    except (TimeoutError, msgspec.ValidationError):
+    except (PynoriError, TimeoutError, msgspec.ValidationError):
         return None

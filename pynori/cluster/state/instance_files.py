@@ -22,8 +22,7 @@ class InstanceFiles:
 
     def unmade_on(self, name: str) -> list[str]:
         """The nodes that have not made the files of their new instance of a database yet."""
-        note = self._replica.tables["creating"].get(to_lower(name))
-        return [] if note is None else instance_files.unmade(note, self._replica.record(name))
+        return instance_files.unmade(self._replica.tables["creating"].get(to_lower(name)))
 
     def is_unmade(self, name: str) -> bool:
         """Whether the new instance on this node has no files yet."""

@@ -16,19 +16,17 @@ from functools import partial
 from typing import Any, Protocol
 
 from pynori import limits
-from pynori.cluster.commands import levels, removals
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import removals
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.hand_over import Terms, note_departures
-from pynori.cluster.model.records import has_schemas
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState, identity
-from pynori.cluster.state.questions import ask_node, lacks_operation, serve_question
+from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
 from pynori.letters import to_lower
 from pynori.runtime.net.address import is_secure
-from pynori.runtime.net.channel import Channel, ChannelClosed
+from pynori.runtime.net.channel import Channel, OtherProtocol
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
@@ -107,15 +105,14 @@ class Nodes:
         await state.driver.read_barrier()  # without a majority, the other node must not be told that it has joined
         if self._node(state.node_tag)["url"] != state.url:
             await self._tell_address()
-        if keyvalue.NODES in state.tables["cluster"]:
-            await self._require_shard_commands(url)
-        level = await self._level_at(url)
+        try:
+            await ask_node(url, identity.OPERATION, {}, state.tls)
+        except OtherProtocol as error:
+            raise OperationFailed(f"the node cannot join: {error.message}") from None
 
         def check() -> None:
             if state.topology_id != topology_id:
                 raise OperationFailed("this node was removed from its cluster meanwhile. Use one of the members.")
-            needed_level = Feature.SCHEMAS if any(map(has_schemas, state.tables["records"].values())) else 0
-            levels.check_newcomer(max(state.used_level, needed_level), level, url)
 
         check()
         await self.admit(url)
@@ -123,38 +120,12 @@ class Nodes:
         node_id = await self._invite(url, tag)
         role = topology.WATCHER if is_watcher else topology.PROMOTABLE
         await self._change(
-            topology.addition(tag, node_id, url, role, level=level),
+            topology.addition(tag, node_id, url, role),
             lambda: topology.nodes(state.topology).get(tag, {}).get("id") == node_id,
             check,
         )
         log.info("cluster", f"node {tag} at {url} has joined as {to_lower(role)}")
         return tag
-
-    async def _level_at(self, url: str) -> int:
-        """Return the level of a node, 0 if it is too old to tell. Raises as `ask_node` if it does not respond."""
-        try:
-            response = await ask_node(url, identity.OPERATION, {}, self._state.tls)
-        except ChannelClosed as error:
-            if not lacks_operation(error):
-                raise
-            return 0
-        level = response.get("level")
-        return level if isinstance(level, int) else 0
-
-    async def _require_shard_commands(self, url: str) -> None:
-        """Raise OperationFailed if a node is too old for the key-value service, whose commands in the log would stop
-        it.
-
-        The operation `seed` came with that service, so it serves as the test.
-        """
-        try:
-            await ask_node(url, SEED_OPERATION, {}, self._state.tls)
-        except ChannelClosed as error:
-            if not lacks_operation(error):
-                raise
-            raise OperationFailed(
-                f"the node at {url} runs a version without the key-value service of this cluster. Upgrade it first."
-            ) from None
 
     async def remove(
         self,
@@ -216,7 +187,7 @@ class Nodes:
             # This node may be told of its own removal before it has applied it.
             return not topology.tag_of(state.topology, node_id) or (removes_itself and state.was_removed)
 
-        await self._change(topology.removal(tag, node_id, await self._if_supported(guard)), is_removed, check)
+        await self._change(topology.removal(tag, node_id, guard), is_removed, check)
 
     async def preview_removal(self, tag: str, *, force: bool = False, is_lost: bool = False) -> dict[str, str]:
         """Return what `remove` would give up now, by database. Raises OperationFailed if it would refuse."""
@@ -263,7 +234,7 @@ class Nodes:
             guard = topology.Guard(roll_call.live)
         final_roles = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
-            topology.addition(tag, node["id"], node["url"], role, await self._if_supported(guard)),
+            topology.addition(tag, node["id"], node["url"], role, guard),
             lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in final_roles,
             lambda: None if guard is None else removals.check_majority(self._state.topology, tag, guard.live),
         )
@@ -279,13 +250,6 @@ class Nodes:
         self._state.refuse_after_removal(unless_tag=leaving)
         call.check_majority(leaving)
         return call
-
-    async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
-        """Return the guard if all nodes know guards, and otherwise None.
-
-        An older node would ignore the guard, and apply a change that the others refuse.
-        """
-        return guard if guard is not None and await self._state.supports(Feature.GUARDED_REMOVALS) else None
 
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)

@@ -14,7 +14,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import OperationFailed, PynoriError, RequestTimeout
-from pynori.runtime.net.channel import Channel, ChannelClosed, connect
+from pynori.runtime.net.channel import Channel, connect
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.tasks import Tasks
 
@@ -78,8 +78,3 @@ def serve_question(
 
     channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
     return channel
-
-
-def lacks_operation(error: PynoriError) -> bool:
-    """Return whether `ask_node` failed because the node runs a version that does not know the operation."""
-    return isinstance(error, ChannelClosed) and "has no operation" in error.message

@@ -12,8 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pynori import limits
-from pynori.cluster.commands import databases, levels, nodes, strong_groups
-from pynori.cluster.commands.levels import Feature
+from pynori.cluster.commands import databases, nodes, strong_groups
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
@@ -90,7 +89,6 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     if had_service:  # these hold for all shards, since the majority may have used some that this node never heard of
         view.put("cluster", keyvalue.LEAST_TERM, least_term)
         view.put("cluster", keyvalue.REFORMED_AT, index)
-        levels.note_level(view, Feature.KEY_VALUE_HISTORIES)
     work = Round(
         hard_state=HardState(term, 0, index), applied=index, applied_term=term, changes=view.changes,
         membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,

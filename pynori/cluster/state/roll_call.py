@@ -53,7 +53,7 @@ class RollCall:
         state, loop = self._state, asyncio.get_running_loop()
         if leaving not in topology.urls(state.topology, topology.MEMBER):
             return
-        # Every version knows this command, and it changes nothing for a tag that no node has.
+        # This command changes nothing for a tag that no node has.
         self._index, _ = await state.driver.propose("cluster.node", {"tag": "", "node": {}})
         deadline = loop.time() + STORE_WAIT_MS / 1_000
         while (awaited := self._awaited(leaving)) and loop.time() < deadline:
@@ -85,7 +85,7 @@ class RollCall:
         identity = await ask_while_connected(
             lambda: identify(node["url"], only_nodes(state.tls)), lambda: tag in state.away()
         )
-        return identity if identity is not None and (identity.id == node["id"] or not identity.is_told) else None
+        return identity if identity is not None and identity.id == node["id"] else None
 
 
 async def abstaining_nodes(state: ClusterState) -> list[str]:

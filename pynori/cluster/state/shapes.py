@@ -111,6 +111,7 @@ class Shapes:
         """Describe each other node by tag: its connection, its gossip, and on the leader how many entries it lacks."""
         replica = self._replica
         peers = replica.driver.transport.peers()
+        mismatches = replica.driver.transport.mismatches()
         statuses: dict[str, Any] = {}
         for tag, node in topology.nodes(replica.topology).items():
             if tag == replica.node_tag:
@@ -124,6 +125,8 @@ class Shapes:
                 "ErrorDetails": None if is_connected else f"node {tag} at {node['url']} cannot be reached",
                 "Gossip": self._seen(node["id"]),
             }
+            if mismatch := mismatches.get(node["id"]):
+                statuses[tag] |= {"ErrorDetails": mismatch, "HasOtherProtocol": True}
         return statuses
 
     def _seen(self, node_id: int) -> dict[str, Any] | None:

@@ -27,7 +27,7 @@ class StoredToken(msgspec.Struct, frozen=True):
 
 
 class Tokens:
-    """The stored tokens. A change needs level 4 on all nodes, and returns its raft index."""
+    """The stored tokens. A change returns its raft index."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica

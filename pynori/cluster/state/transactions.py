@@ -53,9 +53,7 @@ class ClusterWideTransactions:
         Raises: ClusterTransactionConcurrency.
         """
         fields = self._fields(db, changes, documents, guarded)
-        # Use the lowest version that can express the transaction, so that nodes of an earlier release can apply it.
-        version = 3 if any(document.get("guard", 0) is None for document in documents) else 2
-        index, _ = await self._replica.propose_once(request, "compare_exchange.transact", fields, version)
+        index, _ = await self._replica.propose_once(request, "compare_exchange.transact", fields, 3)
         return index
 
     async def propose_on(

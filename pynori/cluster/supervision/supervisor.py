@@ -43,7 +43,6 @@ to lead before any period has passed, and what it has proposed holds only in its
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 
@@ -80,7 +79,7 @@ class Periods:
     rotate_ms: float
     rehab_ms: float
     replace_ms: float
-    takeover_ms: float = math.inf  # infinity: tasks move only when a Member becomes a Rehab
+    takeover_ms: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,15 +109,12 @@ def decide(
     nodes: Mapping[str, NodeHealth],
     now_ms: float,
     periods: Periods,
-    can_retire_promotables: bool = True,
     settled: Container[str] = (),
     lacks_vote: Callable[[str, str], bool] = lambda name, tag: False,
 ) -> list[Change]:
     """Return the changes that are due now.
 
     `topologies` holds the databases that are not disabled, by lower-case name, and `nodes` all nodes, by tag.
-    Nodes of version 0.2.0 ignore the retirement of a Promotable. Beside them `can_retire_promotables` must be false,
-    and a surplus Promotable is retired only after it has become a Member.
     `settled` names groups for which `is_settled` is known to hold.
     `lacks_vote` says whether a database is strong, and a node is not among its voters.
     """
@@ -126,7 +122,7 @@ def decide(
     for name, topology in topologies.items():
         if name in settled:
             continue
-        group = _Group(name, topology, nodes, now_ms, periods, topologies, can_retire_promotables, lacks_vote)
+        group = _Group(name, topology, nodes, now_ms, periods, topologies, lacks_vote)
         group.run()
         if group.change.decisions:
             changes.append(group.change)
@@ -197,7 +193,7 @@ class _Group:
 
     def __init__(
         self, name: str, topology: Topology, nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods,
-        topologies: Mapping[str, Topology], can_retire_promotables: bool, lacks_vote: Callable[[str, str], bool],
+        topologies: Mapping[str, Topology], lacks_vote: Callable[[str, str], bool],
     ) -> None:  # fmt: skip
         self.name = name
         self.topology = topology
@@ -205,7 +201,6 @@ class _Group:
         self.now_ms = now_ms
         self.periods = periods
         self.topologies = topologies
-        self.can_retire_promotables = can_retire_promotables
         self.lacks_vote = lacks_vote
         self.change = Change(name, topology.stamp, topology)
 
@@ -477,9 +472,8 @@ class _Group:
 
     def retire_a_promotable(self, tag: str) -> None:
         """Have a Promotable that is no longer needed hand over what clients wrote to it."""
-        if self.can_retire_promotables:
-            retired = groups.leave(self.topology, tag, keeps_files=False, shrinks=False)
-            self.done(retired, "Retire", tag, "there are enough members")
+        retired = groups.leave(self.topology, tag, keeps_files=False, shrinks=False)
+        self.done(retired, "Retire", tag, "there are enough members")
 
     def recall_the_needed(self) -> None:
         """Recall a retired instance if the group has too few others.

@@ -20,10 +20,8 @@ import msgspec
 from pynori_core.documents import select_commands
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
-from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
 from pynori.errors import ConcurrencyError, OutcomeNotKnown, PynoriError, RaftConcurrency
 from pynori.http.batch.proposal import Proposal
@@ -44,14 +42,6 @@ SESSION_CALL: Final = "check session"
 
 Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
 MakeTrial = Callable[[Sequence[int]], "Trial"]  # builds the trial of the commands at the given positions
-
-
-async def is_supported(state: ClusterState) -> bool:
-    """Return whether all nodes support transactions with bases.
-
-    A node that is down counts with the feature level that it last reported.
-    """
-    return state.were_all_upgraded(Feature.CHECKED_TRANSACTIONS) or await state.supports(Feature.CHECKED_TRANSACTIONS)
 
 
 @dataclass(frozen=True, slots=True)

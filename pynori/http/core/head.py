@@ -13,7 +13,7 @@ from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.core.body import GZIP, ZSTD, body_too_large
 from pynori.http.core.request import OWN_SITES, Body, Request
 from pynori.letters import to_lower
-from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.net import address, channel
 
 WEBSOCKET = "websocket"
 HOST = re.compile(rb"[A-Za-z0-9._~%!$&'()*+,;=\[\]:-]+")
@@ -91,7 +91,7 @@ def is_passed_over(fields: dict[bytes, bytes]) -> bool:
     It ignores offers of protocols that it does not speak, such as HTTP/2 from Java's client, and any offer with a body.
     """
     offered = to_lower(fields[b"upgrade"].decode("latin-1"))
-    return offered not in (UPGRADE, WEBSOCKET) or not BODY_FIELDS.isdisjoint(fields)
+    return offered not in (address.UPGRADE, channel.UPGRADE, WEBSOCKET) or not BODY_FIELDS.isdisjoint(fields)
 
 
 def without_offer(method: bytes, target: bytes, version: str, fields: dict[bytes, bytes]) -> bytes:

@@ -15,7 +15,6 @@ import msgspec
 from pynori import limits
 from pynori.cluster.commands.backups import LIST_NAME as BACKUPS
 from pynori.cluster.commands.backups import SERVER_WIDE
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.cluster.state.backed_up_records import backed_up
@@ -36,7 +35,7 @@ from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import BACKUP, known_task, named
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import configuration_of, plan_of, with_day_matching
-from pynori.server.tasks.backups.status import FEATURE, leading_group
+from pynori.server.tasks.backups.status import leading_group
 from pynori.server.tasks.responsible import responsible_node
 
 # ---- one database
@@ -205,7 +204,6 @@ async def _put(request: Request, given: dict[str, Any]) -> Response:
     if not task["Disabled"]:
         await admit_backup(request, configuration_of(task), None)
     await state.found()
-    state.require_upgraded(FEATURE, Feature.BACKUP_TASKS)
     fields = {"task": {**task, "Name": given.get("Name")}, "title": task["Name"]}
     index, name = await state.driver.propose("backup.put_server_wide", fields)
     return json_response({"Name": name, "RaftCommandIndex": index})

@@ -15,27 +15,24 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import plain_name
-from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
 from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
-from pynori.documents.wire import CHECKED_MODE, DELETED_MEANWHILE, LEVELS_UNKNOWN, SETTLE_KEY
+from pynori.documents.wire import SETTLE_KEY
 from pynori.errors import (
-    BadRequest,
     ConsistencyChanged,
+    DeletedDuringWrite,
     InvalidArgument,
-    OutcomeNotKnown,
     PynoriError,
     RequestIdExpired,
     ShardMoved,
     with_our_errors,
 )
-from pynori.http.batch.agreement import Agreement, MakeTrial, Trial, is_supported
+from pynori.http.batch.agreement import Agreement, MakeTrial, Trial
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put, ValueCommand
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
@@ -58,20 +55,11 @@ async def post(
     """Check a batch and have the cluster agree on it. One that writes nothing is only checked."""
     state = request.server.state
     await state.driver.read_barrier()
-    if not await is_supported(state):
-        raise _unsupported(state)
     is_long = is_long_request(request)
     checks, commands = await gil.run(is_long, partial(_separate, given))
     batch = _CheckedBatch(request, [*checks, *more_checks], commands, guards)
     index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
     return await gil.run(is_long, partial(cluster_batches.answer, commands, index, applied))
-
-
-def _unsupported(state: ClusterState) -> BadRequest:
-    """Return the refusal of the mode. While an older node is running, no node can have proposed the batch."""
-    older = sorted(set(state.nodes_below(Feature.CHECKED_TRANSACTIONS)) - set(state.away()))
-    reason = f"node {', '.join(older)} runs an older one" if older else LEVELS_UNKNOWN
-    return BadRequest(f"the transaction mode '{CHECKED_MODE}' needs version 0.4.0 on all nodes, but {reason}")
 
 
 def _separate(given: Sequence[AnyCommand]) -> tuple[list[CheckCommand], list[AnyCommand]]:
@@ -217,4 +205,6 @@ class _CheckedBatch:
         if (shard_map := state.sharded.get(name)) is not None:
             name = shard_map.record_name
         if not state.records.has(name) or values_id(state.records.shared(name)) != self._values_id:
-            raise OutcomeNotKnown(f"the write may or may not be in any files that were kept: {DELETED_MEANWHILE}")
+            raise DeletedDuringWrite(
+                "the write may or may not be in any files that were kept: its database was deleted meanwhile"
+            )

@@ -22,7 +22,6 @@ from pynori_core.base import EngineError
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
-from pynori.documents.trial import try_batch
 from pynori.documents.view import key
 from pynori.errors import (
     ClusterTransactionConcurrency,
@@ -33,7 +32,7 @@ from pynori.errors import (
     RequestTimeout,
     TimeoutExpired,
 )
-from pynori.http.batch.agreement import Agreement, is_supported
+from pynori.http.batch.agreement import Agreement
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
@@ -128,7 +127,7 @@ async def agree(request: Request, proposal: Proposal, agreement: Agreement) -> i
     try:
         return await _agree_under_guards(request, proposal, agreement)
     except ClusterTransactionConcurrency as refusal:
-        if proposal.drop_missing_guards(refusal.violations) and await is_supported(request.server.state):
+        if proposal.drop_missing_guards(refusal.violations):
             with suppress(ClusterTransactionConcurrency):  # The first refusal names the guards that the client saw.
                 return await _agree_under_guards(request, proposal, agreement)
         raise
@@ -140,9 +139,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     is_guarded = not request.flag("disableatomicdocumentwrites")
     has_rules = request.open_database().unique.apply_to(proposal.trial)
     needs_check = has_rules or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
-    if not (needs_check and await is_supported(state)):
-        if has_rules and not state.transactions.index_of(request_id):  # beside an older node, and so without a hold
-            await try_batch(request.open_database().database, proposal.trial)
+    if not needs_check:
         return await state.transactions.propose(*transaction, is_guarded, request_id)
 
     async def propose(bases: Sequence[Basis]) -> int:
@@ -261,8 +258,9 @@ async def results_on_shards(
 
     async def ask(shard: Shard, positions: list[int]) -> None:
         asked = [(documents[position]["id"], documents[position]["document"] is None) for position in positions]
-        arguments = (index, asked, True) if is_checked else (index, asked)  # nodes below level 5 take only two
-        for position, result in zip(positions, await shards.call(shard, RESULTS_CALL, *arguments), strict=True):
+        for position, result in zip(
+            positions, await shards.call(shard, RESULTS_CALL, index, asked, is_checked), strict=True
+        ):
             results[position] = CommandResult(result) if isinstance(result, bytes) else Seen(*result)
 
     async def ask_all() -> None:
@@ -284,14 +282,11 @@ def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction ask a shard for its room, and then for its results."""
 
     async def results_of(
-        opened: OpenDatabase, index: int, asked: list[tuple[str, bool]], is_checked: bool = False
+        opened: OpenDatabase, index: int, asked: list[tuple[str, bool]], is_checked: bool
     ) -> list[Any]:
         documents = [{"id": id, "document": None if gone else ""} for id, gone in asked]
         results = await results_here(opened, index, documents, is_checked)
-        field_count = 4 if is_checked else 3  # nodes below level 5 do not know `has_deleted`
-        return [
-            astuple(result)[:field_count] if isinstance(result, Seen) else result.record_bytes for result in results
-        ]
+        return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
 
     server.sharding.calls.register(RESULTS_CALL, results_of)
     server.sharding.calls.register(ROOM_CALL, serve_room)

@@ -12,7 +12,6 @@ from typing import Final
 
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import ShardMoved, ShardUnavailable, Unavailable
-from pynori.http.batch.agreement import is_supported
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, StreamResponse, close_chunks, settle
@@ -34,10 +33,9 @@ async def run_confirmed(request: Request) -> Answer:
         index = server.state.raft_index
         shard_map = server.state.sharded.get(name)
         if shard_map is not None and to_lower(shard_map.name) == name:
-            if await is_supported(server.state):  # older nodes do not take the call
-                shards = Shards(server.sharding.network, name)
-                return await shards.retrying(partial(_run_on_shards, request, shards, index))
-        elif (opened := server.databases.look_up(name)[0]) is not None:  # one that is loaded later catches up then
+            shards = Shards(server.sharding.network, name)
+            return await shards.retrying(partial(_run_on_shards, request, shards, index))
+        if (opened := server.databases.look_up(name)[0]) is not None:  # one that is loaded later catches up then
             await opened.holds.catch_up(index)
     return await settle(request.route.call(request))
 

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from pynori.cluster.commands import backups
 from pynori.cluster.commands.conditions import digest
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.preconditions import Precondition
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
 from pynori.http.core.conditions import IF_MATCH, IF_NONE_MATCH, expected_version
@@ -94,9 +93,8 @@ async def _change_if(request: Request, handler: Handler, kind_name: str, name: s
         return await settle(handler(request))
 
     await request.server.databases.catch_up("")
-    is_upgraded = await state.supports(Feature.CONDITIONAL_COMMANDS)
     check()  # also for a request that turns out to change nothing
-    row = kind.find(state, database, name).row if is_upgraded else None
+    row = kind.find(state, database, name).row
     return await Precondition(check, kind.commands, row).run(change())
 
 

@@ -14,7 +14,6 @@ from typing import Any
 
 from pynori_core.documents import merge_vectors
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import STARTS
 from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
@@ -111,15 +110,12 @@ def _site_of(request: Request) -> Site:
 def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -> None:
     """Record in a task the version of the Parquet format that it writes.
 
-    A new task gets the newest format that all nodes can write. A replaced one keeps the format of its files.
+    A new task gets the newest format. A replaced one keeps the format of its files.
     """
     from pynori.etl.targets.parquet import FORMAT, NEWEST_FORMAT, choose_format
 
-    state = request.server.state
     earlier = known_task(record_of(request), task_type(kind.name), task["TaskId"]).stored if task["TaskId"] else None
-    task[FORMAT] = choose_format(task, earlier, default=1 if state.nodes_below(Feature.PARQUET_2) else NEWEST_FORMAT)
-    if task[FORMAT] > 1:
-        state.require_upgraded("version 2 of the Parquet format", Feature.PARQUET_2)
+    task[FORMAT] = choose_format(task, earlier, default=NEWEST_FORMAT)
 
 
 def admit_channel(request: Request, task: dict[str, Any]) -> None:

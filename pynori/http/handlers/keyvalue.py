@@ -85,7 +85,7 @@ def get(request: Request) -> Deferred:
             return Response(304, b"", _etag(result) + _VALUE_FIELDS)
         return Response(200, result.value, _etag(result) + _VALUE_FIELDS, PACKED)
 
-    return _deferred(request, "get", begin, render, needs_upgrade=bool(namespace))
+    return _deferred(request, "get", begin, render)
 
 
 def put(request: Request) -> Deferred:
@@ -103,7 +103,7 @@ def put(request: Request) -> Deferred:
     def render(outcome: Any) -> Response:
         return json_response({"version": version_form(outcome)}, 200, _etag(outcome))
 
-    return _deferred(request, "put", begin, render, write.is_transaction)
+    return _deferred(request, "put", begin, render)
 
 
 def delete(request: Request) -> Deferred:
@@ -120,7 +120,7 @@ def delete(request: Request) -> Deferred:
         existed = outcome.number > 0 if write.is_transaction else outcome.found
         return json_response({"tombstoned": existed, "version": version_form(outcome)})
 
-    return _deferred(request, "delete", begin, render, write.is_transaction)
+    return _deferred(request, "delete", begin, render)
 
 
 def scan(request: Request) -> Deferred:
@@ -144,26 +144,19 @@ def scan(request: Request) -> Deferred:
         ]
         return json_response({"entries": entries, "more": page.more})
 
-    return _deferred(request, "scan", begin, render, needs_upgrade=bool(namespace))
+    return _deferred(request, "scan", begin, render)
 
 
 def list_namespaces(request: Request) -> Deferred:
     """Return the `Names` of the first namespaces that have keys, and in `HasMore` whether there are others."""
 
     def begin(host: Host, done: Done) -> None:
-        service = request.server.kv
-        assert service is not None
-        if service.ready_host(needs_upgrade=True) is None:
-            done(None)  # There is no namespace before the upgrade, and a look at the list must not end that.
-        else:
-            host.namespaces.names(done, limit=limits.RPC_BATCH_KEYS_MAX)
+        host.namespaces.names(done, limit=limits.RPC_BATCH_KEYS_MAX)
 
-    def render(page: Page | None) -> Response:
-        if page is None:
-            return json_response({"Names": [], "HasMore": False})
+    def render(page: Page) -> Response:
         return json_response({"Names": [name.decode("ascii") for name, _ in page.items], "HasMore": page.more})
 
-    return _deferred(request, "scan", begin, render, needs_upgrade=False)
+    return _deferred(request, "scan", begin, render)
 
 
 class _Write:
@@ -244,7 +237,6 @@ def _deferred(
     operation: str,
     begin: Callable[[Host, Done], None],
     render: Callable[[Any], Response],
-    needs_upgrade: bool,
 ) -> Deferred:
     """Start a call of the host with `begin`, count it in the metrics, and respond with `render` of its result.
 
@@ -267,11 +259,11 @@ def _deferred(
 
     async def begin_later() -> None:
         try:
-            begin(await service.wait_for_host(needs_upgrade, limits.RPC_STARTING_WAIT_MS), done)
+            begin(await service.wait_for_host(limits.RPC_STARTING_WAIT_MS), done)
         except PynoriError as error:
             done(error)
 
-    if (host := service.ready_host(needs_upgrade)) is not None:
+    if (host := service.ready_host()) is not None:
         begin(host, done)
     else:
         request.server.tasks.start("a request that waits for the key-value service", begin_later())

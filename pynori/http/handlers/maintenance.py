@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.hand_over import Terms
@@ -31,7 +30,7 @@ from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.system.host import is_within
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
-from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
+from pynori.server.databases.ongoing import TASK_TYPES, check_tasks_on_shards, find_task, own_task
 
 PASSED_ON_WAIT_MS = 3_600_000  # moving large journals takes long
 
@@ -169,7 +168,6 @@ async def drain(request: Request) -> Response:
 async def pause_replication(request: Request) -> Response:
     """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
     state, node, pauses = request.server.state, request.tag_of(request.text("node")), request.flag("value", True)
-    state.require_upgraded("pausing replication", Feature.MAINTENANCE)
     if pauses and is_strong(record_of(request)):
         raise OperationFailed("the replication of a strong database cannot be paused, because every write needs it")
 
@@ -206,7 +204,7 @@ async def move_task(request: Request) -> Response:
 
     def change(stored: Record) -> None:
         json_to_edit(own_task(stored, kinds[type_names[0]], 0, name)).update(mentor)
-        check_versions(state, stored)
+        check_tasks_on_shards(stored)
 
     if type_names[0] in kinds:
         await state.records.update(request.database_name, change)

@@ -11,7 +11,6 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
 from pynori.parts.schemas import FIELD, VALIDATORS, changed_schemas, checked_schemas
-from pynori.server.databases.schema_support import require_schema_support
 
 
 def get_configuration(request: Request) -> Response:
@@ -25,8 +24,7 @@ async def configure(request: Request) -> Response:
     given = request.json_object()
     if given and given.get(VALIDATORS) is None and given.get("OnlyCollection") is None:
         raise InvalidArgument(f"the configuration replaces all schemas, so it needs '{VALIDATORS}'")
-    checked = await asyncio.to_thread(checked_schemas, given)
-    await require_schema_support(request.server.state, checked)
+    await asyncio.to_thread(checked_schemas, given)
 
     def change(record: dict[str, Any]) -> None:
         record[FIELD] = changed_schemas(record.get(FIELD), given)

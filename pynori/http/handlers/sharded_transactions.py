@@ -24,7 +24,7 @@ from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.documents.guards import ANY_CHANGE, Guards, PrecedenceRequest, QueryGuard, etags_in, versions_digest
 from pynori.documents.other_shards import as_read
 from pynori.documents.precedence import NOTHING, WHOLE_DATABASE, Footprint
-from pynori.errors import ConcurrencyError, NotSupportedInSharding, PynoriError, with_our_errors
+from pynori.errors import ConcurrencyError, PynoriError, with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import settle
 from pynori.http.core.stream import read_whole
@@ -76,8 +76,6 @@ class ShardedCommit:
     async def run(self, batch: Batch, write: Write[T]) -> T:
         """Return the result of `write`, which may be called several times, or raise ConcurrencyError."""
         self._reads = await compute(self._size_bytes, self._find_reads)
-        if self._reads and self._instance.has_old_nodes:
-            raise NotSupportedInSharding("a sharded database guards queries only when all nodes have version 0.4.0")
         if not (precedence_id := self._guards.precedence):
             with suppress(_LostRound):
                 return await self._run_in_queue(batch, write)

@@ -29,7 +29,7 @@ from pynori.server.databases.ongoing import (
     CONNECTION_STRINGS,
     TASK_TYPES,
     TaskType,
-    check_versions,
+    check_tasks_on_shards,
     find_task,
     named,
     own_task,
@@ -167,7 +167,7 @@ async def define(
         if "Raven" in kind.string_types and not connection_string.get("Database"):
             request.require(Permission.OPERATOR, "a task that names the database at the other end")
         task_id = put_task(record, kind, task, state.raft_index + 1)
-        check_versions(state, record)
+        check_tasks_on_shards(record)
 
     index = await state.records.update(request.database_name, change)
     return changed(request, index, task_id)
@@ -234,7 +234,7 @@ async def set_state(request: Request) -> Response:
         stored["Disabled"] = disabled
         if not disabled:
             stored.update(named(kind, stored))
-            check_versions(request.server.state, record)
+            check_tasks_on_shards(record)
         task_id = task.id
 
     index = await request.server.state.records.update(request.database_name, change)

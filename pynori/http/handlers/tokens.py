@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.state.tokens import StoredToken
 from pynori.errors import BadRequest, InvalidArgument, OperationFailed
 from pynori.http.authentication import session_cookie
@@ -51,7 +50,6 @@ async def create(request: Request) -> Response:
         token_id(token), hash_token(token), rights, now, request.caller.name, given_end(definition, now)
     )
     request.note(token=stored.id, rights=rights, not_after=stored.not_after and wire_time(stored.not_after))
-    await _require_upgraded(server)
     index = await server.state.tokens.create(stored, request.may(Permission.CLUSTER_ADMIN))
     body = {**describe(server, stored), "Token": token, "UnconfirmedNodes": await _wait_for_nodes(server, index)}
     return Response(201, encode_json(body), NO_STORE)
@@ -103,12 +101,6 @@ def describe(server: Server, token: StoredToken) -> dict[str, Any]:
         "CreatedAt": wire_time(token.created_at),
         "CreatedBy": token.created_by,
     }
-
-
-async def _require_upgraded(server: Server) -> None:
-    if not await server.state.supports(Feature.TOKENS):
-        server.state.require_upgraded("tokens", Feature.TOKENS)
-        raise OperationFailed("every node must support tokens, but a node is down or runs an older version")
 
 
 async def _wait_for_nodes(server: Server, index: int) -> list[str]:

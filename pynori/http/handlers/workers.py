@@ -11,7 +11,7 @@ from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, Upgrade, field
 from pynori.letters import to_lower
-from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.net.address import UPGRADE
 from pynori.server.server import Server
 from pynori.server.sharding.subscription_workers import ShardedSubscriptions
 from pynori.subscriptions.connection import Served, WorkerConnection

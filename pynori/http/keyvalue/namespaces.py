@@ -59,10 +59,10 @@ class NamespaceMethods(UnaryMethods):
         try:
             namespace = _namespace_of(request)
             call.session.require(call, permission, namespace)
-            host = self._service.ready_host(needs_upgrade=True)
+            host = self._service.ready_host()
             if host is None:
                 again = partial(self._handle, operation, permission, begin, call, request)
-                self._begin_later(operation, call, again, needs_upgrade=True)
+                self._begin_later(operation, call, again)
             else:
                 begin(host.namespaces, namespace, call, request)
         except PynoriError as error:
@@ -117,7 +117,7 @@ class NamespaceMethods(UnaryMethods):
     async def _list_namespaces(
         self, stream: Stream, request: messages.ListNamespacesRequest
     ) -> messages.ListNamespacesResponse:
-        host = await self._service.wait_for_host(True, limits.RPC_STARTING_WAIT_MS)
+        host = await self._service.wait_for_host(limits.RPC_STARTING_WAIT_MS)
         after = parse_namespace(request.start_after) if request.start_after else None
         listed: Outcome[Page] = Outcome()
         host.namespaces.names(listed, time_left_ms(stream.call), after, limits.RPC_BATCH_KEYS_MAX)
@@ -194,7 +194,7 @@ class NamespaceMethods(UnaryMethods):
             request.renew,
         )
         with call.session.permitted(call, WRITE, command.namespace):
-            namespaces = (await self._service.wait_for_host(True, limits.RPC_STARTING_WAIT_MS)).namespaces
+            namespaces = (await self._service.wait_for_host(limits.RPC_STARTING_WAIT_MS)).namespaces
             outcome = await self._acquire(namespaces, call, command)
             if outcome.number or not request.wait:
                 return messages.LockResponse(outcome.number)

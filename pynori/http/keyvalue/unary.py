@@ -39,11 +39,11 @@ class UnaryMethods:
     def _not_begun(self, operation: str, call: Call, error: PynoriError, again: Callable[[], object]) -> None:
         """Fail a call that has raised, unless the node may be about to serve it."""
         if type(error) is Unavailable:
-            self._begin_later(operation, call, again, needs_upgrade=False)
+            self._begin_later(operation, call, again)
         else:
             self._failed(operation, call, error)
 
-    def _begin_later(self, operation: str, call: Call, again: Callable[[], object], needs_upgrade: bool) -> None:
+    def _begin_later(self, operation: str, call: Call, again: Callable[[], object]) -> None:
         """Wait until this node serves keys, and then run `again`. Fail the call if that takes too long.
 
         Clients connect as soon as a node listens, which may be while it is still joining its cluster. The wait takes at
@@ -53,7 +53,7 @@ class UnaryMethods:
 
         async def wait() -> None:
             try:
-                await self._service.wait_for_host(needs_upgrade, wait_ms)
+                await self._service.wait_for_host(wait_ms)
             except PynoriError as error:
                 self._failed(operation, call, error)
             else:

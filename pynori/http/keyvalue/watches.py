@@ -95,13 +95,13 @@ class Watches:
         ]
 
     async def _watch_keys(self, stream: Stream, request: WatchRequest) -> None:
-        host = await self._service.wait_for_host(False, limits.RPC_STARTING_WAIT_MS)
+        host = await self._service.wait_for_host(limits.RPC_STARTING_WAIT_MS)
         await self._serve(stream, request, host.keys.watch)
 
     async def _watch_namespace(self, stream: Stream, request: WatchNamespaceRequest) -> None:
         namespace = parse_namespace(request.namespace)
         with stream.call.session.permitted(stream.call, Permission.READ, namespace):
-            host = await self._service.wait_for_host(True, limits.RPC_STARTING_WAIT_MS)
+            host = await self._service.wait_for_host(limits.RPC_STARTING_WAIT_MS)
             await self._serve(stream, request.watch or WatchRequest(), partial(host.namespaces.watch, namespace))
 
     async def _serve(self, stream: Stream, request: WatchRequest, watch: Callable[..., Watch]) -> None:

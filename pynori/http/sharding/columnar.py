@@ -32,7 +32,7 @@ class _Part(NamedTuple):
 
 
 async def respond_in_columns(orchestrator: Orchestrator) -> Answer | None:
-    """Return the columnar response to a query, or None if it needs one in JSON, as with a node of version 0.3.0."""
+    """Return the columnar response to a query, or None if it needs one in JSON."""
     if not offers_columns(orchestrator.request) or not await _is_large_export(orchestrator):
         return None
     async with AsyncExitStack() as opened:

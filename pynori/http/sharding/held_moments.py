@@ -12,8 +12,7 @@ from typing import Final
 
 import msgspec
 
-from pynori.cluster.commands.levels import Feature
-from pynori.errors import IndexDoesNotExist, NotSupportedInSharding, PynoriError
+from pynori.errors import IndexDoesNotExist, PynoriError
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.held_moments import queries_in_body
 from pynori.http.handlers.queries import pipelines_of
@@ -34,8 +33,6 @@ async def hold(orchestrator: Orchestrator) -> Response:
     queries = queries_in_body(orchestrator.request)
     read_shards = {shard.number: shard for query in queries for shard in queried_shards(orchestrator.map, query)}
     shards = read_shards.values() or orchestrator.map.all_shards()
-    if not await _is_supported(orchestrator):
-        raise NotSupportedInSharding("a sharded database holds snapshots only when all nodes have been upgraded")
     id = new_moment_id()
     try:
         await orchestrator.shards.call_each(shards, HOLD_CALL, id, msgspec.json.encode(queries))
@@ -46,15 +43,8 @@ async def hold(orchestrator: Orchestrator) -> Response:
 
 
 async def release(orchestrator: Orchestrator) -> Response:
-    id = orchestrator.request.required("id")
-    if await _is_supported(orchestrator):
-        await _release(orchestrator, id)
+    await _release(orchestrator, orchestrator.request.required("id"))
     return Response(204)
-
-
-async def _is_supported(orchestrator: Orchestrator) -> bool:
-    state = orchestrator.request.server.state
-    return state.were_all_upgraded(Feature.SHARD_MOMENTS) or await state.supports(Feature.SHARD_MOMENTS)
 
 
 async def _release(orchestrator: Orchestrator, id: str) -> None:

@@ -19,7 +19,6 @@ from pynori_core.base import xxh3_64_of
 from pynori_core.documents import DocumentSnapshot, SnapshotScan, key_of
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.documents.conflict_check import require_whole_scan
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
@@ -262,12 +261,9 @@ async def collection(orchestrator: Orchestrator) -> Answer:
     return await _listing(orchestrator, "recent", "whole", orchestrator.request.required("name"))
 
 
-async def is_scan(orchestrator: Orchestrator) -> bool:
-    """Return whether a streamed query is marked as the scan of a collection, and all nodes can serve that."""
-    if SCAN_KEY not in orchestrator.request.query:
-        return False
-    state = orchestrator.request.server.state
-    return state.were_all_upgraded(Feature.SHARD_SCANS) or await state.supports(Feature.SHARD_SCANS)
+def is_scan(orchestrator: Orchestrator) -> bool:
+    """Return whether a streamed query is marked as the scan of a collection."""
+    return SCAN_KEY in orchestrator.request.query
 
 
 async def scan(orchestrator: Orchestrator) -> Answer:

@@ -22,7 +22,6 @@ from pynori_core.documents import key_of
 from pynori_core.encoding import parse_json
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.documents.other_shards import ForeignDocument, as_read
 from pynori.documents.revisions import included_revisions
 from pynori.errors import LimitExceeded, with_our_errors
@@ -107,10 +106,7 @@ async def _hold_snapshots(orchestrator: Orchestrator, ids: list[str]) -> HeldDoc
 def _is_isolated(orchestrator: Orchestrator) -> bool:
     """Return whether loads see whole batches. Eventually consistent copies stay readable instead if a node fails."""
     shard_map = orchestrator.map
-    if shard_map.is_strong:
-        return True
-    has_old_nodes = orchestrator.request.server.state.nodes_below(Feature.SHARD_ISOLATION)
-    return not has_old_nodes and all(shard.has_one_copy for shard in shard_map.shards)
+    return shard_map.is_strong or all(shard.has_one_copy for shard in shard_map.shards)
 
 
 class _Load:

@@ -83,7 +83,7 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
 
 async def stream(orchestrator: Orchestrator) -> Answer:
     """Stream the results of a query, as `handlers.queries.stream` does."""
-    if await listings.is_scan(orchestrator):
+    if listings.is_scan(orchestrator):
         return await listings.scan(orchestrator)
     request = orchestrator.request
     query_request = await _query_of(request, streams=True)

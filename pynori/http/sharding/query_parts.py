@@ -78,11 +78,6 @@ def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard])
     return open_natively([pipelines_of(server, opened) for opened in instances], request)
 
 
-def _as_sent(opening: Opening, request: QueryRequest) -> Sequence[Any]:
-    """Leave out the stamp unless it is wanted, because an orchestrator of version 0.3.0 refuses a further field."""
-    return opening if request.wants_stamp else opening[:-1]
-
-
 class QueryParts:
     """The open parts of queries on one node. Belongs to its event loop."""
 
@@ -119,7 +114,7 @@ class QueryParts:
         """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
         if may_run_natively and (openings := open_natively([pipelines_of(self._server, opened)], request)):
-            return _as_sent(openings[0], request)
+            return openings[0]
         return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
 
     async def _open_part(
@@ -133,10 +128,10 @@ class QueryParts:
         part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
         opening, execution = await self._server.query_threads.answer(planned, part.open, part.may_block)
         if execution is None:
-            return _as_sent(opening, request)
+            return opening
         id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
         self._open[id] = (planned.job, execution)
-        return Streamed((id, _as_sent(opening, request)), Lease(partial(self._close, id)))
+        return Streamed((id, opening), Lease(partial(self._close, id)))
 
     async def _plan(self, opened: OpenDatabase, request: QueryRequest, new_index: NewIndex) -> PlannedQuery:
         """Plan a query. This node may have yet to hear of an index that another one has just created."""

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
 from pynori.errors import AlreadyExists, Unavailable
 from pynori.http.core.response import Response, json_response
@@ -32,7 +31,6 @@ async def start(orchestrator: Orchestrator) -> Response:
     from pynori.verify.report import Options
 
     request = orchestrator.request
-    request.server.state.require_upgraded("verifications on shards", Feature.SHARD_VERIFICATIONS)
     options = request.decoded(Options) if request.body else Options()
     name = request.required("configurationname")
     _refuse_if_running(name, await _find_latest(orchestrator))
@@ -67,8 +65,6 @@ async def _find_latest(orchestrator: Orchestrator, kills: bool = False) -> dict[
     """Return the details of the task's running or else latest verification, among the nodes that respond."""
     network = orchestrator.shards.network
     key = _task_key(orchestrator)
-    if orchestrator.request.server.state.nodes_below(Feature.SHARD_VERIFICATIONS):  # None can have started.
-        return None
 
     async def ask(instance: Instance) -> Any:
         try:

@@ -17,7 +17,6 @@ import msgspec
 from pynori_core.documents import id_bucket
 from pynori_core.http import id_in_batch, id_in_query
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
@@ -188,8 +187,6 @@ async def _outcome_on_other_nodes(orchestrator: Orchestrator) -> Response:
 
 async def give_precedence(orchestrator: Orchestrator) -> Response:
     server = orchestrator.request.server
-    if server.state.nodes_below(Feature.SHARD_ISOLATION):
-        raise NotSupportedInSharding("a sharded database gives precedence only when all nodes have version 0.4.0")
     wanted = precedence_in(orchestrator.request)
     return json_response({"Id": await precedence.take(orchestrator.shards, server.rand, wanted)})
 

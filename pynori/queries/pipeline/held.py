@@ -45,19 +45,17 @@ LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may 
 
 def stamp_of(database: Database, last_etag: int) -> str:
     """Return a string that is equal for two queries only if they have read the same documents."""
-    neighbours = database.neighbours
-    separator = "/" if neighbours is not None and neighbours.has_old_nodes else GUARDABLE
-    return f"{database.id}{separator}{last_etag}{'' if database.may_expire else NOTHING_EXPIRES}"
+    return f"{database.id}{GUARDABLE}{last_etag}{'' if database.may_expire else NOTHING_EXPIRES}"
 
 
 def joint_stamp(stamps: Sequence[str]) -> str:
-    """Return the stamp of a query over some shards. It is empty if that of a shard is, as in version 0.3.0."""
+    """Return the stamp of a query over some shards. It is empty if that of a shard is."""
     if not all(stamps):
         return ""
     listed = " ".join(stamps)
     if len(stamps) <= LISTED_STAMPS_MAX:
         return listed
-    return sha256(listed.encode()).hexdigest() + (GUARDABLE if GUARDABLE in listed else "")
+    return sha256(listed.encode()).hexdigest()
 
 
 def new_moment_id() -> str:

@@ -18,7 +18,7 @@ from pynori.letters import to_lower
 PORTS = {"http": 80, "https": 443, "tcp": 0}
 # Scheme -> its form with TLS. Where the first is allowed, the second is too.
 SECURE = {"http": "https"}
-UPGRADE = "pynori/1"  # the protocol of channels and subscriptions, as the Upgrade header of both sides names it
+UPGRADE = "pynori/1"  # the protocol of subscriptions, as the Upgrade header of both sides names it
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,8 @@ The caller opens an HTTP connection to the other node, and asks for an upgrade. 
 a *hello*, a JSON object with its parameters. After the status 101 both sides send frames. Any other response is an
 ordinary HTTP error. Nodes thus use the same address as clients, with one certificate and one set of permissions.
 
+Every hello has the caller's protocol number and release. A node with another number refuses it, and does nothing else.
+
     frame := size (u32, little endian; of what follows) | kind (u8) | flags (u8) | payload
     flags: 1 = the payload is an LZ4 block behind its plain size (u32)
 
@@ -25,19 +27,24 @@ from pynori_core.base import CorruptError, compress, decompress
 from pynori_core.net import Frames
 
 from pynori import limits
-from pynori.errors import PynoriError, Unavailable
+from pynori.errors import ProtocolMismatch, PynoriError, Unavailable
+from pynori.errors.classes import CODE_FIELD
+from pynori.letters import to_lower
+from pynori.protocol.hello import PROTOCOL, RELEASE, require_same_protocol
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
-from pynori.runtime.net.address import UPGRADE as UPGRADE
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls, dial
 from pynori.runtime.scheduling import timeouts
 
 PATH = "/cluster/channel"
+UPGRADE = "pynori-channel"  # in the field `Upgrade`. A server that lacks this name does not compare protocol numbers.
 KEEP_ALIVE = 0
 COMPRESSED = 1
 _HEAD = struct.Struct("<IBB")
 _JOINED_SIZE_MAX = 65536  # a larger payload is handed to the transport without a copy
 _COMPRESS_FROM = 1024  # bytes; less is not worth it
+_CODE_FIELD = to_lower(CODE_FIELD).encode()
+_READ_FIELDS = (_CODE_FIELD, b"upgrade")  # of a refusal
 
 Receiver = Callable[[int, bytes], object]  # kind, payload
 
@@ -46,6 +53,13 @@ class ChannelClosed(Unavailable):
     """The connection to another node has ended."""
 
     code = "channel_closed"
+    refusal_code = ""  # the code of the error with which the node has refused to open the channel
+
+
+class OtherProtocol(ChannelClosed):
+    """The other node has another protocol number, so there can be no channel to it. The message names both releases."""
+
+    code = "other_protocol"
 
 
 class Channel(Frames, asyncio.Protocol):
@@ -195,11 +209,13 @@ def _unpacked(payload: bytes) -> bytes:
 class _Opening(asyncio.Protocol):
     """Reads the response to the upgrade request, and then hands the connection to the channel."""
 
-    def __init__(self, request: bytes, make_channel: Callable[[], Channel]) -> None:
+    def __init__(self, address: Address, request: bytes, make_channel: Callable[[], Channel]) -> None:
+        self._address = address
         self._request = request
         self._make_channel = make_channel
         self._parser = httptools.HttpResponseParser(self)
         self._transport: asyncio.Transport | None = None
+        self._fields: dict[bytes, bytes] = {}  # those of _READ_FIELDS that the response has
         self._body = b""
         self.opened: asyncio.Future[Channel] = asyncio.get_running_loop().create_future()
 
@@ -215,6 +231,10 @@ class _Opening(asyncio.Protocol):
         except httptools.HttpParserError as error:
             self._refuse(f"a response that is not HTTP: {error}")
 
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if to_lower(name) in _READ_FIELDS:
+            self._fields[to_lower(name)] = value
+
     def on_body(self, data: bytes) -> None:
         self._body += data[: limits.CHANNEL_REFUSAL_SIZE_BYTES_MAX - len(self._body)]
 
@@ -225,7 +245,20 @@ class _Opening(asyncio.Protocol):
             message = msgspec.json.decode(self._body).get("Message")
         except (msgspec.DecodeError, AttributeError):
             message = None
-        self._refuse(str(message or f"status {self._parser.get_status_code()}"))
+        reason = str(message or f"status {self._parser.get_status_code()}")
+        code = self._fields.get(_CODE_FIELD, b"").decode("latin-1")
+        if self._parser.get_status_code() == 426 and self._offers_other_upgrade():
+            try:
+                require_same_protocol(None, None, peer=f"the node at {self._address}", this="this node")
+            except ProtocolMismatch as mismatch:
+                reason = mismatch.message
+                code = mismatch.code
+        self._refuse(reason, code)
+
+    def _offers_other_upgrade(self) -> bool:
+        """Return whether the response is that of a Pynori server whose channels have no protocol number."""
+        offered = self._fields.get(b"upgrade", b"")
+        return offered.startswith(b"pynori") and offered != UPGRADE.encode()
 
     def _switch(self, rest: bytes) -> None:
         """Hand the connection to a new channel, with the bytes that have followed the response."""
@@ -239,9 +272,11 @@ class _Opening(asyncio.Protocol):
         if rest:
             channel.data_received(rest)
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse(self, reason: str, code: str = "") -> None:
         if not self.opened.done():
-            self.opened.set_exception(ChannelClosed(reason))
+            error = OtherProtocol(reason) if code == ProtocolMismatch.code else ChannelClosed(reason)
+            error.refusal_code = code
+            self.opened.set_exception(error)
         if self._transport is not None:
             self._transport.close()
 
@@ -258,12 +293,13 @@ async def connect(
     With `tls`, the channel uses TLS whatever the scheme of `url`, because the URLs in a topology may date from before
     the cluster had certificates.
 
-    Raises: ChannelClosed, with the reason why the node has refused, or was not reached.
+    Raises: ChannelClosed, with the reason why the node has refused, or was not reached; OtherProtocol.
     """
     try:
         address = Address.parse(url) if tls is None else Address.parse(url).secure()
     except ValueError:
         raise ChannelClosed(f"'{url}' is not the address of a node") from None
+    hello = {**hello, "protocol": PROTOCOL, "release": RELEASE}
     # json.dumps writes ASCII, which a header field may hold.
     request = (
         f"GET {PATH} HTTP/1.1\r\nHost: {address.host_and_port}\r\nConnection: Upgrade\r\nUpgrade: {UPGRADE}\r\n"
@@ -272,7 +308,7 @@ async def connect(
     deadline = asyncio.get_running_loop().time() + limits.CHANNEL_OPEN_MS / 1_000
     try:
         transport, opening = await dial(
-            address, lambda: _Opening(request, lambda: Channel(receive, lost)), limits.CHANNEL_OPEN_MS, tls
+            address, lambda: _Opening(address, request, lambda: Channel(receive, lost)), limits.CHANNEL_OPEN_MS, tls
         )
     except (ConnectionError, ValueError) as error:
         raise ChannelClosed(str(error)) from None

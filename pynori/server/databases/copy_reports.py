@@ -19,7 +19,7 @@ from pynori import limits
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.hand_over import CopyReport, Survey
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.questions import ask_node, ask_while_connected, lacks_operation, serve_question
+from pynori.cluster.state.questions import ask_node, ask_while_connected, serve_question
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
 from pynori.runtime.net.channel import Channel
@@ -92,17 +92,7 @@ class CopyReports:
         return await ask_while_connected(ask_once, lambda: tag in state.away())
 
     async def _ask_at(self, url: str, hello: dict[str, Any]) -> CopyReport:
-        tls = only_nodes(self._state.tls)
-        try:
-            return msgspec.convert(await ask_node(url, OPERATION, hello, tls), CopyReport)
-        except PynoriError as error:
-            if not lacks_operation(error):
-                raise
-        # An older node, of feature level 3, reports only its vector. It never seals an instance, so it is taken as
-        # sealed. If a last write does reach it, the only effect is that its files are kept.
-        question = {"report": "sound-copy", "database": hello["database"]}
-        response = await ask_node(url, "monitor", hello | {"question": question}, tls)
-        return CopyReport(hello["index"], response.get("ChangeVector"), is_sealed=True)
+        return msgspec.convert(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), CopyReport)
 
     # ------------------------------------------------------------ being asked
 

@@ -57,12 +57,11 @@ from pynori.server.databases.instances import Instances
 from pynori.server.databases.keys import DatabaseKeys
 from pynori.server.databases.last_fence import raise_last_fence
 from pynori.server.databases.loading import Loading, UnloadRules
-from pynori.server.databases.ongoing import check_versions, checked_tasks
+from pynori.server.databases.ongoing import check_tasks_on_shards, checked_tasks
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.databases.removal import Removal
-from pynori.server.databases.schema_support import require_schema_support
 from pynori.server.parts.tenants.part import Tenants
 from pynori.server.process import open_files
 
@@ -121,7 +120,7 @@ class Databases(OpenDatabases):
         if not isinstance(name, str):
             raise InvalidArgument("the sender must name the receiver's database in 'database'")
         if self._state.sharded.get(name) is not None and not self._state.records.has(name):
-            raise NotSupportedInSharding(f"database '{name}' is sharded, so the sender needs version 0.3.0 or later")
+            raise NotSupportedInSharding(f"database '{name}' is sharded, so the sender must link to each shard")
         find = self.find_for_siblings if hello.get("asks") else self.find
         return self.files.copies.tell_position(hello) or find(name).replication.accept(hello)
 
@@ -169,7 +168,6 @@ class Databases(OpenDatabases):
         name = record["DatabaseName"]
         is_strong = strong.setting_of(record) == strong.STRONG
         if is_strong and self._shard_host is not None and not self._state.driver.is_alone:
-            await self._state.records.require_strong_support()
             await self._state.driver.read_barrier()
             if not self._state.records.has(name):
                 await wait_for_former_instances(self._state, self._shard_host.network, name)
@@ -190,8 +188,7 @@ class Databases(OpenDatabases):
         if isinstance(schemas := given.get("SchemaValidation"), dict):
             await asyncio.to_thread(checked_schemas, schemas)  # A first check may wait for a child process.
         record = {**checked_record(given), **checked_tasks(given)}
-        check_versions(self._state, record)
-        await require_schema_support(self._state, record.get("SchemaValidation"))
+        check_tasks_on_shards(record)
         if self.is_closing:
             raise Unavailable("the server is stopping")
         if refusal := self._state.recovery.refusal(name):

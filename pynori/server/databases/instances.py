@@ -19,7 +19,6 @@ import asyncio
 import contextlib
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import is_shard
@@ -223,7 +222,7 @@ class Instances:
         name = self._state.files.deleted_here(key)
         if name is not None:
             database = database or await self._databases.close(key)
-            if database is not None and database.name != name and self._state.used_level >= Feature.KEPT_FILES:
+            if database is not None and database.name != name:
                 database = None  # The note names the folder. A node that catches up may have had another one open.
             await self._remove_deleted(name, database)
             self._databases.forget_failure(key)  # it was that of these files, and a new instance may be wanted by now

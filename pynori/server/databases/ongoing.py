@@ -18,16 +18,14 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import backups
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
-from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.letters import to_lower
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
-from pynori.server.tasks.backups import definition, status
+from pynori.server.tasks.backups import definition
 from pynori.server.tasks.etl import kinds as etl
 from pynori.server.tasks.sharding import check_sharded_task
 
@@ -170,14 +168,8 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
     return {**given, "TaskId": given.get("TaskId") or 0, "Name": name, "Disabled": bool(given.get("Disabled"))}
 
 
-def check_versions(state: ClusterState, record: Record) -> None:
-    """Raise OperationFailed if a node's version, or a shard, would run a task of this record wrongly or not at all."""
-    if any(task.is_pinned or task.delay_ms for task in external_replication.replication_tasks(record)):
-        state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
-    if any(not backup.is_disabled for backup in tasks_of(record, BACKUP)):
-        state.require_upgraded(status.FEATURE, Feature.BACKUP_TASKS)
-    if any(not task.is_disabled for _, task in etl.etl_tasks(record)):
-        state.require_upgraded("ETL tasks", Feature.ETL)
+def check_tasks_on_shards(record: Record) -> None:
+    """Raise an error if a shard would run a task of this record wrongly or not at all."""
     for kind, task in etl.etl_tasks(record):
         if is_shard(record) and not task.is_disabled:
             check_sharded_task(kind.list_name, task.stored)

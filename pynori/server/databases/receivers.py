@@ -24,15 +24,13 @@ from pynori.cluster.model.strong import is_strong, sequence_of
 from pynori.cluster.recovery.file_age import FileAge
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import PynoriError, Unavailable
+from pynori.errors import ConsistencyChanged, PynoriError
 from pynori.letters import to_lower
 from pynori.replication import forks
 from pynori.replication.lineage import counts_of, tell_position
 from pynori.replication.outgoing import INTERNAL, Destination, ask_position
-from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.tasks import external_replication
-
-HAS_BECOME_STRONG = "the database has become strong since the record that the sender has"
 
 
 class OutdatedRecord(Exception):
@@ -70,13 +68,13 @@ class Receivers:
         """Answer another node's question on behalf of an instance that is itself still asking, or return None.
 
         Without this, two instances that start together would wait for each other.
-        Raises Unavailable if that node is about to serve a strong database as an eventually consistent one.
+        Raises ConsistencyChanged if that node is about to serve a strong database as an eventually consistent one.
         """
         record_index = hello.get("record")
         if hello.get("kind") == INTERNAL and isinstance(record_index, int):
             sequence = sequence_of(self._state.tables["records"].get(to_lower(hello["database"]), {}))
             if sequence is not None and sequence.epoch > record_index:
-                raise Unavailable(HAS_BECOME_STRONG)
+                raise ConsistencyChanged("the database has become strong since the record that the sender has")
         database = self._asking.get(str(hello.get("group")))
         if database is None or not hello.get("asks"):
             return None
@@ -167,7 +165,7 @@ class Receivers:
             self._skipped_until[receiver.name] = asyncio.get_running_loop().time() + limits.CHANNEL_SILENCE_MS / 1_000
             return None
         except (PynoriError, EngineError) as error:
-            if HAS_BECOME_STRONG in str(error):
+            if isinstance(error, ChannelClosed) and error.refusal_code == ConsistencyChanged.code:
                 raise OutdatedRecord(f"node {receiver.name} says that it has become strong") from error
             return None
 

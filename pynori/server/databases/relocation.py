@@ -20,7 +20,6 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.database_topology import Topology
@@ -114,7 +113,7 @@ def zones_of(state: ClusterState) -> dict[str, str]:
 
 async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry_run: bool) -> Plan:
     """Begin the moves of `plan_spread` to the nodes that respond and are not drained."""
-    _require_level(state, "moving databases")
+    _require_cluster(state)
     await state.driver.read_barrier()
     if emptied:
         _node(state, emptied)
@@ -340,7 +339,7 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
 
     Raises: OperationFailed, before any change, if clients would move to members that cannot get the node's writes.
     """
-    _require_level(state, "draining")
+    _require_cluster(state)
     await state.driver.read_barrier()
     if is_drained and tag not in state.away():
         served = [
@@ -380,8 +379,7 @@ def _node(state: ClusterState, tag: str) -> topology.Node:
     return node
 
 
-def _require_level(state: ClusterState, feature: str) -> None:
-    """Raise an error unless this node is in a cluster whose nodes all support the maintenance commands."""
-    state.require_upgraded(feature, Feature.MAINTENANCE)
+def _require_cluster(state: ClusterState) -> None:
+    """Raise NodesNotReachable unless this node is in a cluster."""
     if not state.topology_id:
         raise NodesNotReachable("this node is not a member of a cluster yet")

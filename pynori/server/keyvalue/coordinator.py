@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import keyvalue
 from pynori.cluster.model.keyvalue import ALIVE, FAILED, LOST, SUSPECT, Value, is_stranded
@@ -119,10 +118,8 @@ class Coordinator:
         """Have each shard that has lost its majority for good founded again on one node."""
         table = self._table
         if stranded := [shard for shard in table.misplaced() if is_stranded(table.started[shard], table.nodes)]:
-            fields: dict[str, object] = {"shards": stranded}
-            if self._state.is_known_to_support(Feature.KEY_VALUE_HISTORIES):
-                # With the time as the term, fencing tokens keep rising.
-                fields["least_term"] = int(self._clock.now().timestamp())
+            # With the time as the term, fencing tokens keep rising.
+            fields = {"shards": stranded, "least_term": int(self._clock.now().timestamp())}
             await self._state.driver.propose("shards.revive", fields)
             text = f"the shards {stranded} have lost their majority, and each goes on from one node"
             log.warn("shards", f"{text}. That node logs those of which it has no replica, and which start empty.")

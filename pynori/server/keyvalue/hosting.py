@@ -35,7 +35,6 @@ from pynori.server.keyvalue.files import folder_of, open_disk
 from pynori.server.keyvalue.recovery import ShardRecovery, open_and_assess, settle_revived_shards
 from pynori.server.keyvalue.reports import Reports
 from pynori.server.keyvalue.table import ShardTable
-from pynori.server.keyvalue.upgrade import all_know_histories
 from pynori.server.keyvalue.views import Views
 
 # How many gossip probes to wait for the clocks to be compared. The probes carry the nodes' times.
@@ -238,7 +237,7 @@ class Hosting:
         state = self._around.state
         table = self._around.table
         cluster = f"{state.topology_id}@{table.reformed_at}" if table.reformed_at else state.topology_id
-        self.host.identify(cluster, all_know_histories(state), table.histories)
+        self.host.identify(cluster, table.histories)
 
     def _wall_ms(self) -> int | None:
         """Return the Unix time in milliseconds: 0 if the clock is in doubt, None if it is not yet compared."""

@@ -33,7 +33,6 @@ from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock
-from pynori.server.keyvalue.upgrade import all_know_histories
 
 _OLD_COPY = "old-copy"
 _OWNER = ""  # of the high-water mark. The folder's name has the raft id already.
@@ -141,12 +140,8 @@ class ShardRecovery:
     # ------------------------------------------------------------ for operators
 
     def resume_voting(self) -> None:
-        """Lift the guards of all shards.
-
-        If all nodes support it, the shards that may lose writes jump to the Unix time as their term.
-        """
-        now_s = int(self._clock.now().timestamp())
-        self._host.resume_voting(now_s if all_know_histories(self._state) else 0)
+        """Lift the guards of all shards. Those that may lose writes jump to the Unix time as their term."""
+        self._host.resume_voting(int(self._clock.now().timestamp()))
 
     async def accept_files(self) -> str:
         """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term.
@@ -166,8 +161,6 @@ class ShardRecovery:
         recorded: set[int] = set()
         # A node may fail during a proposal, which puts further shards at risk.
         while shards := set(self._host.shards_at_risk()) - recorded:
-            if not all_know_histories(self._state):
-                return "a node may run an older version. Fencing tokens may therefore fall too."
             try:
                 await self._state.driver.propose("shards.note_loss", {"shards": sorted(shards)})
             except PynoriError as error:

@@ -20,10 +20,9 @@ from prometheus_client.metrics_core import Metric
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.membership.swim_types import Liveness
-from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.model import topology
 from pynori.cluster.recovery.claims import CLAIM_ADVICE, CLAIMED, Claim
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
@@ -47,12 +46,10 @@ from pynori.server.keyvalue.schedules import Schedules
 from pynori.server.keyvalue.snapshots import Snapshots
 from pynori.server.keyvalue.table import ShardTable
 from pynori.server.keyvalue.transfers import transfer
-from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
 from pynori.server.keyvalue.views import Views
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
 
-_AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
 _OLDER_THAN_CLUSTER = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
 _NOT_OPEN = "the shards of this node were not open. Repeat the command if they do not start to vote."
@@ -90,7 +87,6 @@ class KvService(Service):
         self._may_register = asyncio.Event()
         self._serves = asyncio.Event()
         self._switching = asyncio.Lock()
-        self._upgrading: asyncio.Task[None] | None = None
         self._is_stopping = False
         self._has_former_files = False  # of shards that it had under another raft id
         # An old copy of the cluster's state may lack shards in which this node has voted.
@@ -119,23 +115,17 @@ class KvService(Service):
         """Wait up to `timeout_ms` for this node to serve, as while it joins its cluster. A timeout raises nothing."""
         await _wait_for_event(self._serves, timeout_ms)
 
-    def ready_host(self, needs_upgrade: bool) -> Host | None:
-        """Return the host if a call can begin at once. `needs_upgrade` says that the call needs format 2."""
-        if self._hosting is None or not self._serves.is_set() or (needs_upgrade and not is_upgraded(self._state)):
+    def ready_host(self) -> Host | None:
+        """Return the host if a call can begin at once."""
+        if self._hosting is None or not self._serves.is_set():
             return None
         return self._hosting.host
 
-    async def wait_for_host(self, needs_upgrade: bool, timeout_ms: float) -> Host:
-        """Return the host, waiting up to `timeout_ms` for the node to serve. Raises Unavailable or UpgradeRequired."""
-        if (host := self.ready_host(needs_upgrade)) is not None:
+    async def wait_for_host(self, timeout_ms: float) -> Host:
+        """Return the host, waiting up to `timeout_ms` for the node to serve. Raises Unavailable."""
+        if (host := self.ready_host()) is not None:
             return host
         await self.wait_until_serving(timeout_ms)
-        self.hosting()  # This raises if the node still does not serve.
-        if needs_upgrade:
-            if self._upgrading is None or self._upgrading.done():  # all calls that arrive meanwhile share it
-                self._upgrading = asyncio.create_task(upgrade(self._state))
-                self._upgrading.add_done_callback(lambda task: task.cancelled() or task.exception())
-            await asyncio.shield(self._upgrading)
         return self.hosting().host
 
     def view(self) -> ClusterView:
@@ -297,9 +287,7 @@ class KvService(Service):
             return "this node was removed from its cluster"
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"
-        # A command of the service would stop an older node. Once one is in the log, no such node is left.
-        all_support_it = state.knows_all_levels() and not state.nodes_below(Feature.KEY_VALUE_SERVICE)
-        return "" if all_support_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
+        return ""
 
     async def _keep_hosting(self) -> None:
         """Close the host if it must be reopened, and open it if nothing prevents that."""
@@ -387,14 +375,11 @@ class KvService(Service):
     # ------------------------------------------------------------ for operators
 
     def is_ready(self) -> bool:
-        """Return whether this node should get requests.
-
-        A node that only waits for the others to be upgraded is ready, because it serves documents.
-        """
+        """Return whether this node should get requests."""
         host = None if self._hosting is None else self._hosting.host
         if host is not None and (host.should_be_avoided or host.waits_for_files() or host.last_replicas()):
             return False
-        return (self._serves.is_set() and self._reaches_quorum()) or self._obstacle() == _AWAITS_UPGRADE
+        return self._serves.is_set() and self._reaches_quorum()
 
     def _reaches_quorum(self) -> bool:
         """Whether the cluster has a leader, or this node is in touch with enough nodes to elect one."""
@@ -411,8 +396,6 @@ class KvService(Service):
 
     def problems(self) -> list[Problem]:
         problems = [problem for problem in (self._failure, self._refusal) if problem is not None]
-        if self._obstacle() == _AWAITS_UPGRADE:
-            problems.append(Problem("shards-upgrade", _AWAITS_UPGRADE, severity=Severity.HINT))
         if self._obstacle() == _HAS_LEFT:
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
             problems.append(Problem("shards-left", _HAS_LEFT, advice))

@@ -26,7 +26,7 @@ from pynori.keyvalue.parts import OF_NAMESPACES
 from pynori.security.keys import Key
 
 SUFFIX: Final = ".pynori-kv-snapshot"
-FORMAT: Final = 2  # the latest. A file without namespaces has format 1, which older versions can restore
+FORMAT: Final = 2  # the latest. A file without namespaces has format 1
 ALL: Final = "all"
 _NAME: Final = re.compile(rf"[-0-9]+\.(all|shard-[0-9]+)(?:\.(task-[-0-9a-f]+))?{re.escape(SUFFIX)}")
 _PART: Final = struct.Struct("<II")  # shard, try
@@ -43,8 +43,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     is_whole: bool  # It is a snapshot of all shards. Those that it does not list were empty.
     tries: dict[int, int]  # by shard, the try that is whole
     key_mark: str
-    highest_term: int = 0  # of its shards; earlier versions do not tell it
-    positions: dict[int, int] = {}  # by shard, an index that it had reached; earlier versions do not tell them
+    highest_term: int = 0  # of its shards; 0 if the file does not say
+    positions: dict[int, int] = {}  # by shard, an index that it had reached; empty if the file does not say
 
     def has(self, shard: int) -> bool:
         return self.is_whole or shard in self.tries

@@ -19,7 +19,6 @@ from typing import Any, NamedTuple, TypeVar
 from pynori import limits
 from pynori.backup.destinations import Destination, Folder
 from pynori.backup.files import mark_of
-from pynori.cluster.commands.levels import Feature
 from pynori.errors import (
     AlreadyExists,
     BackupDoesNotExist,
@@ -38,7 +37,6 @@ from pynori.server.keyvalue.hosting import Hosting, Surroundings
 from pynori.server.keyvalue.reports import members_of
 from pynori.server.keyvalue.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.keyvalue.transfers import check_shard
-from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
 from pynori.server.keyvalue.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 
@@ -284,12 +282,9 @@ class Snapshots:
                     raise AlreadyExists(f"shard {shard} has keys. To overwrite them, use --replace or 'Replace'.")
 
     async def _prepare(self, summary: Summary, shards: list[int], is_whole: bool) -> None:
-        """Do what a restore needs beforehand, as far as the versions of the nodes allow."""
-        state = self._around.state
-        if summary.shards_format > 1 or await state.supports(Feature.KEY_VALUE_HISTORIES):
-            await upgrade(state)
-            if summary.cluster != state.topology_id or await self._is_behind(summary, shards):
-                await self._leave_foreign_terms(shards, summary, is_whole)
+        """Move the shards past the terms of a snapshot that comes from another cluster, or is ahead of them."""
+        if summary.cluster != self._around.state.topology_id or await self._is_behind(summary, shards):
+            await self._leave_foreign_terms(shards, summary, is_whole)
 
     async def _is_behind(self, summary: Summary, shards: list[int]) -> bool:
         """Return whether the cluster has forgotten some of its own snapshot, as after a start from old files."""
@@ -321,7 +316,7 @@ class Snapshots:
     async def _replace(self, shard: int, parts: _Parts, done_count: int) -> None:
         """Replace the keys of one shard with its parts. The host asks for them one at a time."""
         requests: Outcome[Callable[[bytes | None], None] | None] = Outcome()  # None: it is done
-        self._hosting().host.keys.restore(shard, requests, requests, forgets=is_upgraded(self._around.state))
+        self._hosting().host.keys.restore(shard, requests, requests)
         try:
             while send_part := await requests.next():
                 send_part(await parts.next_of(shard))

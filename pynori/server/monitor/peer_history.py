@@ -1,8 +1,7 @@
 """Copies of other nodes' key figures, so that the last hour of a node can be seen after it has died or restarted.
 
 A node copies the samples of the MONITOR_PEERS_KEPT nodes that follow it in the order of the tags, which bounds its
-memory and its requests in a cluster of any size. The `Relay` fetches them with the report `history`, which
-version 0.2.0 has too.
+memory and its requests in a cluster of any size. The `Relay` fetches them with the report `history`.
 """
 
 from __future__ import annotations

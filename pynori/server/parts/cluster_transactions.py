@@ -14,9 +14,9 @@ in the `RAFT:` entry of the change vector.
 A transaction carries the *checked* versions that it may replace (`holds.py`), and the writer treats any other version
 as concurrent. That of a session then has precedence over an earlier ordinary write (`writer/versions.pyx`).
 
-A transaction without checked versions *overwrites* whatever it finds. A session proposes one for a single instance, or
-beside a node of 0.3.0. If replication has already brought a version with the same or a higher number, its command is
-skipped, and the result is a `Seen`.
+A transaction without checked versions *overwrites* whatever it finds. A session proposes one for a single instance.
+If replication has already brought a version with the same or a higher number, its command is skipped, and the result is
+a `Seen`.
 
 A *guard* is a compare-exchange value that belongs to a document, and that a transaction checks to detect concurrent
 changes.

@@ -53,9 +53,7 @@ class _Sender:
     """What a sibling said in the hello of a link on which it has sent everything."""
 
     is_complete: bool
-    # The topology for which its hello holds. None if it holds for any: the sender is complete, or is of version 0.3.0,
-    # which sends no stamp and no new hello.
-    stamp: int | None
+    stamp: int | None  # of the topology for which its hello holds; None if the sender is complete, so that any will do
 
 
 class Completeness:
@@ -146,7 +144,7 @@ class Completeness:
             return
         hello = link.hello
         is_complete = not hello.get("late") and not hello.get("recovering")
-        self._senders[link.source_node] = _Sender(is_complete, None if is_complete else hello.get("stamp"))
+        self._senders[link.source_node] = _Sender(is_complete, None if is_complete else hello.get("stamp", 0))
         self._end_if_caught_up()
 
     def _has_sent_everything(self, link: IncomingLink) -> bool:

@@ -22,7 +22,6 @@ from typing import Any
 
 from pynori_core.writer import STRONG_POSITION
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.records import Record, group_id
@@ -285,8 +284,6 @@ class DatabaseReplication(Replication, Part):
             return ""  # the cluster may have forgotten transactions that this instance had applied, and has lost
         if hello.get("former") and self.completeness.is_complete:
             return self._transactions.own_from(1)  # the sender may apply some again whose documents are deleted by now
-        if not self._state.were_all_upgraded(Feature.CHECKED_TRANSACTIONS):
-            return ""  # Sessions overwrite, so the sender may make another version of a document than this instance.
         return self._transactions.own
 
     def _received(self, link: IncomingLink) -> None:

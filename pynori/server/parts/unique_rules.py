@@ -13,7 +13,6 @@ import msgspec
 from pynori_core.documents import Batch, key_of, now_ticks
 from pynori_core.writer import CollectionFilter, first_duplicate
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.strong import Stage, conversion_of, is_strong
 from pynori.cluster.state import ClusterState
@@ -92,14 +91,8 @@ class DatabaseUniqueRules(Part):
 
     @property
     def has_one_writer(self) -> bool:
-        """Whether this instance's writer can refuse every write of the database.
-
-        Beside a node of version 0.3.0 it cannot, because cluster-wide transactions then take no holds.
-        """
-        if self._is_replicated or self._database.neighbours is not None:
-            return False
-        level = Feature.CHECKED_TRANSACTIONS
-        return self._state.were_all_upgraded(level) or self._state.is_known_to_support(level)
+        """Whether this instance's writer can refuse every write of the database."""
+        return not self._is_replicated and self._database.neighbours is None
 
     def state(self) -> UniqueState:
         return UniqueState(self.rules, self.marks, self.has_one_writer)

@@ -20,8 +20,7 @@ from pynori.cluster.model import topology
 from pynori.cluster.recovery.folder_marks import Origin
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.identity import identify
-from pynori.cluster.state.nodes import SEED_OPERATION
-from pynori.cluster.state.questions import ask_node, ask_while_connected, serve_question
+from pynori.cluster.state.questions import ask_while_connected, serve_question
 from pynori.errors import CannotStart, InvalidArgument, NodesNotReachable, PynoriError
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
@@ -96,12 +95,7 @@ class Addresses(Service):
         slow_from_ms = self._clock.monotonic_ms() + limits.NODE_QUESTION_MS / 2
         # A refusal comes at once. Silence may be a stall of either process, and is no proof that the original is gone.
         identity = await ask_while_connected(ask, lambda: self._clock.monotonic_ms() < slow_from_ms)
-        if identity is None or identity.is_told:
-            return identity is not None and identity.id == state.driver.node_id
-        try:
-            return bool((await ask_node(url, SEED_OPERATION, {}, state.tls)).get("id") == state.server_id)
-        except PynoriError:
-            return False
+        return identity is not None and identity.id == state.driver.node_id
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which somebody asks who this node is."""
@@ -204,7 +198,7 @@ class Addresses(Service):
             raise NodesNotReachable(f"no node responds at {url}")
         tag = topology.tag_of(state.topology, identity.id) if identity.topology == state.topology_id else ""
         if not tag:
-            raise InvalidArgument(f"the node at {url} does not belong to this cluster, or runs an older version")
+            raise InvalidArgument(f"the node at {url} does not belong to this cluster")
         if tag in state.away() and identity.url:
             state.driver.transport.meet(identity.id, identity.url)
         return tag

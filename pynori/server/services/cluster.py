@@ -109,7 +109,12 @@ class ClusterService(Service):
             problems.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
         advice = "Start it, or repair the network. If it is lost for good, run `pynori cluster replace`."
-        problems += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
+        mismatches = driver.transport.mismatches()
+        for tag, node in topology.nodes(self._state.topology).items():
+            if mismatch := mismatches.get(node["id"]):
+                problems.append(Problem(f"protocol/{tag}", f"node {tag} is refused: {mismatch}"))
+            elif tag in failed:
+                problems.append(Problem(f"node/{tag}", f"node {tag} does not respond", advice))
         return problems + self._clock_problems(failed) + self._name_problems()
 
     def _name_problems(self) -> list[Problem]:

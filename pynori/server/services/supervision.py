@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
@@ -45,11 +43,13 @@ class Supervision(Service):
         self._databases = databases
         self._disk = disk
         self._clock = clock
+        lead_ms = 3 * settings.election_timeout_ms  # A leader that is cut off stops leading within this time.
+        rotate_ms = max(settings.rotate_after_seconds * 1_000, lead_ms)
         self._periods = Periods(
-            # A leader that is cut off stops leading within this time.
-            max(settings.rotate_after_seconds * 1_000, 3 * settings.election_timeout_ms),
-            max(settings.rehab_after_seconds * 1_000, 3 * settings.election_timeout_ms),
-            settings.replace_after_seconds * 1_000,
+            rotate_ms=rotate_ms,
+            rehab_ms=max(settings.rehab_after_seconds * 1_000, lead_ms),
+            replace_ms=settings.replace_after_seconds * 1_000,
+            takeover_ms=rotate_ms,
         )
         self._connection: object = None  # What `_sender` was created for: the leader, its term, and the channel to it.
         self._sender = Sender()
@@ -272,10 +272,6 @@ class Supervision(Service):
     async def _decide(self) -> None:
         """Compute the changes of all groups from the reports, and propose them a few at a time."""
         self._ask_others()
-        periods = self._periods
-        is_upgraded = self._state.is_known_to_support(Feature.TASK_TAKEOVER)
-        if is_upgraded:
-            periods = replace(periods, takeover_ms=periods.rotate_ms)
         topologies = self._read_topologies()
         now_ms = self._clock.monotonic_ms()
         self._note_settled_groups(now_ms)
@@ -283,8 +279,7 @@ class Supervision(Service):
             topologies,
             self._nodes,
             now_ms,
-            periods,
-            can_retire_promotables=is_upgraded,
+            self._periods,
             settled=self._settled_keys,
             lacks_vote=self._lacks_vote,
         )

@@ -19,13 +19,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.sharding import busy_error
 from pynori.cluster.model import database_topology, records, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
-from pynori.cluster.model.shardable import CORRECTIONS, Corrections
+from pynori.cluster.model.shardable import CORRECTIONS, find_corrections
 from pynori.cluster.model.sharding import ALL_BUCKETS, BUCKET_COUNT, Buckets, Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import (
@@ -98,19 +97,18 @@ class ShardChanges:
         name = record["DatabaseName"]
         self._state.records.check_creation()
         await self._state.found()
-        await self.require_upgrade()
         if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Database '{name}' already exists!")
         numbers, wanted, is_dynamic = _parse_shards(requested)
         factors = [Topology(shard).replication_factor for shard in requested["Shards"].values() if shard]
         ids = (base64_id(self._rand), base64_id(self._rand))
         full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
-        check_shardable(full_record, await self._corrections_for(full_record))
+        check_shardable(full_record, find_corrections(full_record["Indexes"].values()))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
         if strong.is_wanted(full_record):
             await self.require_known_writers(name)
             groups = _with_consistency(groups, is_strong=not has_kept_files)
-        elif not has_kept_files and await self._is_strong_by_default(full_record, groups):
+        elif not has_kept_files and self._is_strong_by_default(full_record, groups):
             full_record["Settings"] = strong.with_setting(full_record["Settings"], strong.STRONG)
             groups = _with_consistency(groups, await self.can_become_strong(name))
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
@@ -118,18 +116,14 @@ class ShardChanges:
         await self._wait_until_served(name)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 
-    async def _is_strong_by_default(self, record: Mapping[str, Any], groups: Sequence[Mapping[str, Any]]) -> bool:
+    def _is_strong_by_default(self, record: Mapping[str, Any], groups: Sequence[Mapping[str, Any]]) -> bool:
         """Return whether a new database names no consistency, and has replicas of which a majority can fail over."""
         if strong.setting_of(record) or all(len(group["Members"]) == 1 for group in groups):
             return False
-        if len(topology.urls(self._state.topology, topology.MEMBER)) < STRONG_VOTERS_MIN:
-            return False
-        level = Feature.STRONG_DATABASES
-        return self._state.were_all_upgraded(level) or await self._state.supports(level)
+        return len(topology.urls(self._state.topology, topology.MEMBER)) >= STRONG_VOTERS_MIN
 
     async def require_known_writers(self, name: str, groups: Sequence[Shard] = ()) -> None:
         """Raise an error if an eventually consistent instance of a name could go on writing beside strong shards."""
-        await self._state.records.require_strong_support()
         for group in groups:
             members = group.members if group.is_current else ()
             if not group.is_strong and (others := sorted(set(group.topology.instances) - set(members))):
@@ -227,7 +221,6 @@ class ShardChanges:
 
         If `nodes` is given, only those nodes may get new shards.
         """
-        await self.require_upgrade()
         name = change.name
         record = self._state.records.shared(change.sources[0].name)
         if record["Disabled"] or record.get(records.RESTORING_ON):
@@ -253,10 +246,10 @@ class ShardChanges:
         """Begin a resharding, and return its id."""
         change = plan.change
         record = self._state.records.shared(change.sources[0].name)
-        corrections = {} if sharding.is_shard(record) else await self._corrections_for(record)
+        corrections = {} if sharding.is_shard(record) else find_corrections(record["Indexes"].values())
         targets = await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members)
         shard_map = self._state.sharded.get(change.name)
-        is_strong_by_default = shard_map is None and await self._is_strong_by_default(record, targets)
+        is_strong_by_default = shard_map is None and self._is_strong_by_default(record, targets)
         is_strong = strong.is_strong(record)
         if shard_map is None or len(change.sources) == len(shard_map.shards):
             groups = change.sources if shard_map is None else shard_map.groups
@@ -342,19 +335,12 @@ class ShardChanges:
         record = None if sharding.SEPARATOR in name else self._state.records.get(name)
         if record is None:
             raise NamedDatabaseDoesNotExist(name)
-        check_shardable(record, await self._corrections_for(record))
+        check_shardable(record, find_corrections(record["Indexes"].values()))
         group_topology = Topology.of_record(record)
         state = sharding.State.SERVING
         return Shard(
             record["DatabaseName"], sharding.ORIGINAL, group_topology.group_id, ALL_BUCKETS, state, group_topology
         )
-
-    async def _corrections_for(self, record: Mapping[str, Any]) -> Corrections:
-        return await self._state.definitions.corrections_for(record["Indexes"].values())
-
-    async def require_upgrade(self) -> None:
-        if not await self._state.supports(Feature.SHARDING):
-            raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
 
     async def _place(
         self,

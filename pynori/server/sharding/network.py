@@ -38,7 +38,7 @@ VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # How long to dial a node that the cluster's own channel cannot reach either.
 DISMISS_S_MAX: Final = 0.5  # for which a node that stops waits for the others to close their channels
-PING_CALL: Final = "ping"  # from 0.4.0 on
+PING_CALL: Final = "ping"
 RELAY_CALL: Final = "relay"
 RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
 

@@ -80,7 +80,7 @@ class Question(msgspec.Struct):
     wants_newest: bool = False  # read the replacement of the index, if one is being built
     wants_all_groups: bool = False  # apply no condition on the key
     known: Shares = {}  # the facts of `Totals`
-    # The positions of the groups that the caller has, by `Source.opening`. None if it takes no changes, as in 0.3.0.
+    # The positions of the groups that the caller has, by `Source.opening`. None if it takes no changes.
     positions: dict[str, int] | None = None
 
 

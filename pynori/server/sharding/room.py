@@ -51,7 +51,7 @@ class NewShard:
 class Room:
     """The space for copies on some nodes."""
 
-    # By tag. None if the node gives no number, because it is silent, keeps its data in memory, or has version 0.3.0.
+    # By tag. None if the node gives no number, because it is silent or keeps its data in memory.
     spare_bytes: Mapping[str, int | None]
     silent: Collection[str] = ()
 
@@ -121,15 +121,9 @@ def megabytes(size_bytes: int) -> str:
 # ---------------------------------------------------------------- the space of the nodes
 
 
-async def serve_room(databases: Databases, name: str, group_id: str, input: Any, in_bytes: bool = False) -> int | bool:
-    """Handle the call: return how many bytes copies may take on this node, or True if there is no limit.
-
-    A caller of version 0.3.0 does not set `in_bytes`, and is told only whether there is any room.
-    """
-    spare_bytes = await databases.measure_spare_bytes()
-    if spare_bytes is None:
-        return True
-    return spare_bytes if in_bytes else spare_bytes > 0
+async def serve_room(databases: Databases, name: str, group_id: str, input: Any) -> int | None:
+    """Handle the call: return how many bytes copies may take on this node, or None if there is no limit."""
+    return await databases.measure_spare_bytes()
 
 
 async def survey(network: Network, nodes: Collection[str]) -> Room:
@@ -140,8 +134,8 @@ async def survey(network: Network, nodes: Collection[str]) -> Room:
     async def ask(node: str) -> None:
         with suppress(TimeoutError, PynoriError):
             async with asyncio.timeout(RESPONSE_S_MAX):
-                response = await network.send(Instance(node, "", ""), CALL, (True,))
-            spare_bytes[node] = None if response is True else int(response)
+                response = await network.send(Instance(node, "", ""), CALL, ())
+            spare_bytes[node] = None if response is None else int(response)
             silent.remove(node)
 
     await together(ask(node) for node in nodes if network.is_reachable(node))

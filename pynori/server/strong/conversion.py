@@ -72,7 +72,6 @@ class Conversion:
                 await asyncio.sleep(self._retry_s)
 
     async def _attempt(self) -> None:
-        await self._state.records.require_strong_support()
         if self._record.get(RESTORING_ON):
             raise Unavailable("the database is being restored")
         conversion = strong.conversion_of(self._record)

@@ -22,7 +22,6 @@ from pynori.server.base.conditions import lost_majority
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.parts.strong.mode import obstacle_of
 from pynori.server.sharding.calls import ShardCalls
 from pynori.server.strong.service import StrongService
 from pynori.server.strong.steps import find_instance
@@ -138,7 +137,7 @@ class ConsistencyStatus(Service):
             "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
             "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
             "Stage": conversion.stage,
-            "WaitsFor": obstacle_of(record, self._state) or None,
+            "WaitsFor": conversion.waits_for or None,
             "Leader": max(leaders, key=leaders.count, default=None) if has_majority else None,
             "Witness": next(iter(witnesses), None),
             "Voters": None if voters is None else voters.tags,

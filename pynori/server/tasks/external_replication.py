@@ -37,7 +37,7 @@ def replication_tasks(record: Mapping[str, Any]) -> list[ReplicationTask]:
 
 
 def _read_delay_ms(stored: Mapping[str, Any]) -> int:
-    """Return the delay of a task. Version 0.1 has stored any value, and one that is not a duration delays nothing."""
+    """Return the delay of a task. A stored task may hold any value, and one that is not a duration delays nothing."""
     try:
         return duration_ms(DELAY, stored.get(DELAY))
     except InvalidArgument:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -29,12 +28,7 @@ def read_status(state: ClusterState, database: str, task_id: int) -> Mapping[str
 
 async def publish_status(state: ClusterState, key: TaskKey, status: Mapping[str, Any]) -> bool:
     """Propose a task's new status to the cluster, and return whether it was committed."""
-    # This command would stop a node of version 0.1. A cluster's first status is therefore refused until the versions of
-    # all nodes are known, including those that are down.
-    if not state.tables[STATUSES] and not state.knows_all_levels():
-        return False
     try:
-        state.require_upgraded("the statuses of tasks", Feature.TASK_STATUSES)
         fields = {"name": key.database, "group": key.group_id, "task": key.task_id, "status": status}
         await state.driver.propose("task.status", fields)
     except PynoriError:

@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import STARTS, TABLE, key_of
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import InvalidArgument, NodesNotReachable, NotSupportedInSharding
+from pynori.errors import InvalidArgument, NotSupportedInSharding
 from pynori.letters import to_lower
 from pynori.server.tasks.responsible import runs_tasks
 from pynori.sharding.shards import Network, Shards
-from pynori.subscriptions.definitions import BEGINNING, CONSUMERS, NOW, Entry, Store, settings_in
+from pynori.subscriptions.definitions import BEGINNING, NOW, Entry, Store, settings_in
 
 START = "subscription start"  # a call to a shard, which `start_in` serves
 
@@ -43,18 +42,8 @@ class ClusterSubscriptions(Store):
         return entry
 
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
-        state = self._state
-        state.require_upgraded("subscriptions", Feature.SUBSCRIPTIONS)
-        # This command would stop a node of version 0.1. A cluster's first subscription is therefore refused until the
-        # versions of all nodes are known, including those that are down.
-        if not state.tables[TABLE] and not state.knows_all_levels():
-            raise NodesNotReachable("the first subscription of a cluster needs every node, to check its version")
-        has_consumers = CONSUMERS in fields.get("entry", fields.get("changes", ()))
-        if has_consumers and not await state.supports(Feature.SUBSCRIPTION_CONSUMERS):
-            state.require_upgraded("the consumers of subscriptions", Feature.SUBSCRIPTION_CONSUMERS)
-            raise NodesNotReachable("the first subscription with consumers needs every node, to check its version")
         command_fields = {**fields, "database": self._database, "group": self._group}
-        _, result = await state.propose_once(request, f"subscription.{command}", command_fields)
+        _, result = await self._state.propose_once(request, f"subscription.{command}", command_fields)
         return result
 
     def responsible(self, entry: Entry) -> str:

@@ -33,14 +33,20 @@ from pynori.parts.schemas import checked_schemas
 from pynori.parts.series_policies import checked_series
 from pynori.server.base.bodies import NAMED_OBJECTS, OBJECT, OBJECTS, FieldType, typed
 from pynori.server.databases import code_checks
-from pynori.server.databases.ongoing import CONNECTION_STRINGS, check_versions, find_task, named, put_task, task_type
+from pynori.server.databases.ongoing import (
+    CONNECTION_STRINGS,
+    check_tasks_on_shards,
+    find_task,
+    named,
+    put_task,
+    task_type,
+)
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,
     checked_client,
     checked_connection_string,
     checked_settings,
 )
-from pynori.server.databases.schema_support import require_schema_support
 from pynori.server.server import Server
 from pynori.server.tasks.etl.kinds import KINDS, etl_tasks
 from pynori.server.tasks.etl.pipeline import STEERING
@@ -175,8 +181,6 @@ class RecordImport:
         if self._options.is_restore:  # each file of a chain has the whole record
             await self._set(field, imported)
             return
-        if field == "SchemaValidation":
-            await require_schema_support(self._state, imported)
         if field == "Client":
             imported = self._without_other_separator(imported)
         await self._change(field, merge)
@@ -239,7 +243,7 @@ class RecordImport:
         task["TaskId"] = earlier.id if earlier else 0
         task["Disabled"] |= self._options.disable_tasks
         put_task(record, kind, task, record["Etag"] + 1)
-        check_versions(self._state, record)
+        check_tasks_on_shards(record)
 
     def _put_etl(self, kind_name: str, given: Mapping[str, Any], record: Record) -> None:
         """Add an ETL task. As in RavenDB it is disabled, since the dump's database may still feed the same target."""

@@ -26,7 +26,6 @@ from pynori.backup.names import BackupFile, owner_of
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration, backup_key_of
 from pynori.backup.source import Origin
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import read_stored
@@ -37,7 +36,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_time
 from pynori.security.keys import Key
 from pynori.server.base.operations import Operation
-from pynori.server.databases.ongoing import check_versions
+from pynori.server.databases.ongoing import check_tasks_on_shards
 from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
@@ -220,9 +219,6 @@ class Restore:
             entry["Disabled"] |= self._order.disable_tasks
             await ClusterSubscriptions(state, name).change("create", {"entry": entry})
         if count := restoration.cluster_commands:
-            state.require_upgraded(
-                "the restore of a database with cluster-wide transactions", Feature.RESTORED_CLUSTER_TRANSACTIONS
-            )
             await state.transactions.count_from(name, count)
         for block in restoration.entries(Piece.IDENTITIES):
             for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):
@@ -278,6 +274,6 @@ class Restore:
         def change(record: Record) -> None:
             self._check()
             fill_reservation(record, restored, self._state.raft_index, stamp, paused)
-            check_versions(self._state, record)
+            check_tasks_on_shards(record)
 
         await self._state.records.update(self._record_name, change)

@@ -60,7 +60,7 @@ class Decision(msgspec.Struct, array_like=True, frozen=True):
 
     version: int
     participants: list[Instance]  # in memory: those that may not have applied their parts
-    timestamp: int = 0  # of all parts, in ticks. 0: a participant has version 0.3.0, so each shard dates its own.
+    timestamp: int = 0  # of all parts, in ticks. 0 in a stored decision without one: each shard dates its own.
 
 
 @dataclass(slots=True)
@@ -203,9 +203,7 @@ class Coordinator:
             await self._database.finish_writes()
 
     def _choose_timestamp(self, attempt: _Attempt) -> int:
-        """Return the latest of the shards' present times, or 0 if a shard has proposed none."""
-        if len(attempt.proposals) < len(attempt.parts):
-            return 0
+        """Return the latest of the shards' present times."""
         return max([self._database.next_timestamp(), *attempt.proposals])
 
     async def _prepare(self, attempt: _Attempt, number: int) -> None:
@@ -223,9 +221,9 @@ class Coordinator:
                 # It may have an intent, so no other instance may get the part under this id. The batch starts again.
                 raise ShardMoved(f"{shard.title} is unavailable (node {instance.node}: {error})") from error
 
-        instance, (instance_id, vector, *proposal) = await self._shards.reach(shard, send, writes=True)
+        instance, (instance_id, vector, proposal) = await self._shards.reach(shard, send, writes=True)
         attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(instance_id, vector)))
-        attempt.proposals += proposal  # It is empty if the participant has version 0.3.0.
+        attempt.proposals.append(proposal)
 
     async def _copy_parts(self, attempt: _Attempt, own: Batch, timestamp: int) -> None:
         """Give a copy of each part to a standby of its shard."""

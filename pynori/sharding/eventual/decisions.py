@@ -62,7 +62,7 @@ class Verdict(NamedTuple):
     """What has become of a transaction."""
 
     outcome: Outcome
-    timestamp: int = 0  # of a committed batch, in ticks. 0: a node of version 0.3.0 took part, so there is none.
+    timestamp: int = 0  # of a committed batch, in ticks. 0 if its stored decision has none.
 
 
 class Transaction(msgspec.Struct, array_like=True, frozen=True):
@@ -72,8 +72,7 @@ class Transaction(msgspec.Struct, array_like=True, frozen=True):
     coordinator: Instance
     coordinator_id: str  # The coordinator's instance id, which changes if it loses its files.
     groups: list[str]  # the lower-case names of all shards that take part, including the coordinator's
-    # Whether participants are to propose a timestamp. A coordinator of version 0.3.0 takes no proposals.
-    wants_timestamp: bool = False
+    wants_timestamp: bool = False  # A field of the stored format. Participants propose a timestamp in any case.
 
 
 def add_receipt(batch: Batch, id: bytes, timestamp: int) -> None:

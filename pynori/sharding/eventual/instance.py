@@ -291,7 +291,7 @@ class EventualShard(ShardInstance):
 
         await self._run_uninterrupted(prepare())
         progress = Progress.of(self._database)
-        return (*progress, self._database.next_timestamp()) if stored.transaction.wants_timestamp else progress
+        return (*progress, self._database.next_timestamp())
 
     async def serve_stand_by(self, sent_copy: Any) -> None:
         """Keep a copy of a part as the standby of this shard (`standby.py`)."""

@@ -132,7 +132,7 @@ MUTANTS = {
         "pynori.cluster.consensus.vote_guard", "        if heartbeat.commit <= applied or", "        if True or",
     ),
     "a change of extensions is a change of the content": one(
-        "pynori.replication.outgoing", "frame_version=self._connection.frame_version", "frame_version=2"
+        "pynori.replication.outgoing", "until=self._delay.bounds(),", "until=self._delay.bounds(), frame_version=2,"
     ),
     "a wrong clock is believed": one(
         "pynori.parts.runner", "if task.needs_clock else", "if False else"

@@ -19,8 +19,6 @@ from pynori.rpc.schema import Method
 from pynori.server.keyvalue.service import KvService
 from pynori.server.keyvalue.waiting import Outcome
 
-_HASHED = (methods.GET, methods.SCAN, methods.WATCH)
-
 
 async def serve(
     service: KvService, method: Method[Any, Any], request: Any, timeout_s: float, send: Callable[[Any], None]
@@ -28,14 +26,14 @@ async def serve(
     """Pass each response of a call to `send`. Raise its PynoriError, or TimeoutError."""
     timeout_ms = 1_000 * timeout_s
     async with asyncio.timeout(timeout_s):
-        host = await service.wait_for_host(method not in _HASHED, timeout_ms / 2)
+        host = await service.wait_for_host(timeout_ms / 2)
         if method is methods.LOCK:
             await _lock(host, request, timeout_ms, send)
         elif method is methods.WATCH:
             await _watch(host.keys.watch, request, send)
         elif method is methods.WATCH_NAMESPACE:
             await _watch(partial(host.namespaces.watch, request.namespace.encode()), request.watch, send)
-        elif method in _HASHED:
+        elif method in (methods.GET, methods.SCAN):
             send(await _read_hashed_keys(host, request, timeout_ms))
         else:
             send(await _call_namespace(host, method, request, timeout_ms))

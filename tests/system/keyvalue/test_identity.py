@@ -107,7 +107,7 @@ def test_a_shard_that_starts_empty_refuses_old_positions_and_gives_higher_tokens
         hosting = first.kv.hosting()
         await cluster.stop(lost)
         await first.ask("DELETE", "/admin/cluster/node?nodeTag=n3&force=true")
-        await until(lambda: first.kv.ready_host(needs_upgrade=False) not in (None, hosting.host))
+        await until(lambda: first.kv.ready_host() not in (None, hosting.host))
         later = [await put(first, b"new") for _ in range(versions[-1][1])]
         assert fencing_token(*later[0]) > fencing_token(*versions[-1])
         term, index = versions[-1]
@@ -118,12 +118,10 @@ def test_a_shard_that_starts_empty_refuses_old_positions_and_gives_higher_tokens
     run(tmp_path, steps, total_shards=1, replication_factor=1)
 
 
-def test_tokens_name_no_cluster_while_an_older_node_may_get_them() -> None:
+def test_a_stored_token_that_names_no_cluster_is_read() -> None:
     tokens = Tokens()
-    tokens.identify("a cluster", marks_tokens=False)
-    unmarked = tokens.encode(2, [7])
-    tokens.identify("a cluster", marks_tokens=True)
-    assert unmarked == bytes.fromhex("9301029107") and tokens.decode(unmarked, range(2, 3), 4) == {2: 7}
+    tokens.identify("a cluster")
+    assert tokens.decode(bytes.fromhex("9301029107"), range(2, 3), 4) == {2: 7}
 
 
 def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Path) -> None:

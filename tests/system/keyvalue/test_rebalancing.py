@@ -10,7 +10,6 @@ import pytest
 from pynori_core.rpc import shard_of
 
 from pynori import limits
-from pynori.cluster.state import cluster_state
 from pynori.errors import OperationFailed, Unavailable
 from tests.system.keyvalue.in_process import KEYS, Cluster, Node, run, settled
 from tests.system.scenarios.scenario import Refused
@@ -163,34 +162,6 @@ def test_the_first_use_fixes_the_layout_and_a_leader_without_the_service_coordin
         await cluster.start(c)
         await until(lambda: a.kv.view().nodes[2].role == "failed")
         assert "does not run the key-value service" in c.problems()["shards-stopped"]
-
-    run(tmp_path, steps)
-
-
-def test_the_service_waits_for_a_rolling_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older node would stop at the first command. Meanwhile the new one stays in its load balancer."""
-
-    async def steps(cluster: Cluster) -> None:
-        with monkeypatch.context() as older:
-            older.setattr(cluster_state, "LEVEL", 2)
-            a = await cluster.add(rpc_addr=None)
-            b = await cluster.join(a, rpc_addr=None)
-            await cluster.stop(b)
-            b.settings["rpc_addr"] = "tcp://127.0.0.1:0"
-            await cluster.start(b)
-            await until(b.state.knows_all_levels)
-            await b.state.driver.read_barrier()
-            assert "shards-upgrade" in b.problems() and await b.ask("GET", "/health/quick") == "OK"
-            with pytest.raises(Unavailable, match="none runs an older one"):
-                await b.get(KEYS)
-            await cluster.stop(a)
-        await cluster.start(a)
-        await until(lambda: b.kv.table.nodes)
-        await b.put(KEYS)
-        old = await cluster.add(rpc_addr=None)
-        del old.server.channels["seed"]
-        with pytest.raises(OperationFailed, match="Upgrade it first"):
-            await a.server.nodes.add(old.server.url)
 
     run(tmp_path, steps)
 

@@ -38,7 +38,7 @@ async def call(function: Callable[..., object], *arguments: Any) -> Any:
 
 async def fill_namespaces(node: Node) -> None:
     """Give each namespace a plain key, one with a TTL, and two of a lease whose id is their value."""
-    calls = (await node.kv.wait_for_host(True, 30_000)).namespaces
+    calls = (await node.kv.wait_for_host(30_000)).namespaces
     for name in NAMESPACES:
         lease = (await call(calls.grant_lease, name, TTL_MS)).number
         leased = [Write(key, b"%d" % lease, lease=lease) for key in (b"leased/1", b"leased/2")]
@@ -48,7 +48,7 @@ async def fill_namespaces(node: Node) -> None:
 
 async def check_namespaces(node: Node) -> None:
     """Check that a node has what `fill_namespaces` wrote, and that each lease still holds its keys."""
-    calls = (await node.kv.wait_for_host(True, 30_000)).namespaces
+    calls = (await node.kv.wait_for_host(30_000)).namespaces
     assert [name for name, _ in (await call(calls.names)).items] == sorted(NAMESPACES)
     for name in NAMESPACES:
         results = dict((await call(calls.scan, name, b"")).items)

@@ -15,7 +15,6 @@ from pynori import limits
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.cluster.recovery import folder_marks, state_recovery
 from pynori.cluster.recovery.high_water import HighWater
-from pynori.cluster.state import cluster_state
 from pynori.runtime.reporting.problems import Severity
 from pynori.server import health
 from pynori.server.databases import new_ids
@@ -108,12 +107,8 @@ def test_a_restart_does_not_lift_the_guards_that_a_reboot_has_given_the_shards(t
     in_process.run(tmp_path, steps)
 
 
-def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, monkeypatch):
-    """The missing node runs an older version, so the other two wait for it, and warn once they stop waiting."""
-    hello = cluster_state.ClusterState._hello
-    monkeypatch.setattr(
-        cluster_state.ClusterState, "_hello", lambda state: hello(state) | {"level": 3 if state.node_tag == "C" else 4}
-    )
+def test_nodes_that_trust_no_power_cut_wait_for_the_missing_one(tmp_path, monkeypatch):
+    """The other two wait for it, and warn once they stop waiting."""
 
     async def steps(cluster):
         a, b, c = await with_a_document(cluster)
@@ -132,7 +127,7 @@ def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, mo
         await until(lambda: all("Node C may have later" in str(node.server.databases.problems()) for node in (a, b)))
         assert a.state.driver.resume_voting() and a.state.driver.term > UNCONFIRMED_TERMS
 
-    run(tmp_path, steps)
+    run(tmp_path, steps, trust_power_cuts=False)
 
 
 def test_a_restart_keeps_the_proof_of_a_rollback_that_the_disk_has_refused_to_store(tmp_path, monkeypatch):

@@ -156,7 +156,7 @@ def test_a_retired_instance_in_memory_refuses_the_writes_of_running_requests(tmp
     run(tmp_path, steps, run_in_memory=True)
 
 
-def test_the_commands_of_all_levels_keep_the_fields_that_older_nodes_do_not_know():
+def test_a_removal_keeps_the_fields_that_it_kept_in_stored_logs():
     known = database_topology.Topology(json.loads(GOLDEN.read_text())["topology"])
     assert list(known.leaving) == ["C"] and known.silent == ["B"]
     for order in ("CA", "AB", "BC"):
@@ -166,10 +166,10 @@ def test_the_commands_of_all_levels_keep_the_fields_that_older_nodes_do_not_know
     assert "Leaving" not in database_topology.hand_over(known, "C", "A", True).stored
 
 
-def test_the_notes_of_level_4_are_read_as_they_were_written(tmp_path):
+def test_the_golden_notes_are_read_as_they_were_written(tmp_path):
     golden = json.loads(GOLDEN.read_text())
     (tmp_path / "peers.json").write_text(json.dumps(golden["peers.json"]))
-    assert peer_notes.read_notes(tmp_path, 5) == peer_notes.PeerNotes(5, frozenset({7}), {7: 4, 9: 3})
+    assert peer_notes.read_notes(tmp_path, 5) == peer_notes.PeerNotes(5, frozenset({7}))
     assert peer_notes.read_notes(tmp_path, 6) == peer_notes.PeerNotes(6)
 
     async def steps(cluster):

@@ -21,12 +21,11 @@ from pynori.cli import cluster as cluster_commands
 from pynori.cli import database as database_commands
 from pynori.cli import files, maintenance
 from pynori.cli.main import cli
-from pynori.cluster.commands import levels
 from pynori.cluster.model import database_topology, topology
-from pynori.cluster.state import cluster_state
 from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import OperationFailed, Unavailable
 from pynori.http.handlers import maintenance as handlers
+from pynori.protocol.hello import PROTOCOL
 from pynori.server.databases.removal import Removal
 from pynori.server.parts import replication_health
 from tests.backup.test_tasks import ask
@@ -54,10 +53,8 @@ def keys_of_problems(node):
     return {problem.key for problem in node.server.problems()}
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, level):
-    """A removed instance first hands over every acknowledged write, also in a cluster that is still at level 3."""
-    monkeypatch.setattr(cluster_state, "LEVEL", level)
+def test_an_instance_under_writes_hands_over_all_of_them(tmp_path):
+    """A removed instance first hands over every acknowledged write."""
     written = []
 
     async def write(node, writer):
@@ -69,15 +66,14 @@ def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, 
     async def steps(cluster):
         a, b = await cluster.of(2)
         await create(a, "BA")
-        if level == 4:  # otherwise the supervisor may finish the removal first, with its own command
-            await a.state.decisions.suspend(True)
+        await a.state.decisions.suspend(True)  # It might finish the removal first, with its own command.
         writers = asyncio.gather(*(write(b, writer) for writer in range(4)))
         await until(lambda: len(written) > 20)
         await command(a, "database", "remove-node", "db", "B")
         await writers
         assert [id for id in written if not stored(a, id)] == []
         await until(lambda: not (b.directory / "Databases/db").exists())
-        assert a.topology()["ReplicationFactor"] == 1 and a.state.used_level == (4 if level == 4 else 0)
+        assert a.topology()["ReplicationFactor"] == 1
 
     run(tmp_path, steps)
 
@@ -196,8 +192,8 @@ def test_a_node_leaves_neither_with_a_database_nor_with_the_majority(tmp_path, m
     run(tmp_path, steps)
 
 
-def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monkeypatch):
-    """A guard that does not hold any more stops the change on every node, and no older node joins afterwards."""
+def test_the_golden_removals_are_applied_as_they_were_written(tmp_path):
+    """A guard that does not hold any more stops the change on every node."""
     golden = json.loads(GOLDEN.read_text())
 
     async def steps(cluster):
@@ -207,7 +203,7 @@ def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monke
 
         async def propose_removal(context):
             change = topology.removal("C", node_id, topology.Guard(**context["guard"]))
-            assert json.loads(change.context) == context
+            assert json.loads(change.context) == context | {"protocol": PROTOCOL}
             a.state.driver.propose_change(change)
             await a.state.decisions.suspend(False)  # an entry after it
             await asyncio.gather(*(node.state.wait_for_index(a.state.raft_index) for node in nodes[:2]))
@@ -220,22 +216,11 @@ def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monke
             await a.state.driver.propose("database.remove_instance", fields | {"keeper": "C"})
         await a.state.driver.propose("database.remove_instance", fields)
         await propose_removal(golden["applied"])
-        assert "C" not in roles(b, "Members") and b.state.used_level == levels.Feature.GUARDED_REMOVALS
+        assert "C" not in roles(b, "Members")
 
-        node = golden["newcomer"]["node"]
-        addition = topology.addition("D", node["id"], node["url"], node["role"], level=3)
-        assert json.loads(addition.context) == golden["newcomer"]
-        a.state.driver.propose_change(addition)
-        await a.state.decisions.suspend(False)
-        assert "D" not in topology.nodes(a.state.topology)
         fields = golden["database.delete"] | {"expected_index": a.topology()["Stamp"]["Index"]}
         await a.state.driver.propose("database.delete", fields, 3)
         assert not a.state.records.has("db")
-
-        older = await cluster.add()
-        del older.server.channels["identity"]
-        with pytest.raises(OperationFailed, match="older version"):
-            await a.server.nodes.add(older.server.url)
 
     run(tmp_path, steps)
 

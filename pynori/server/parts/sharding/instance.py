@@ -16,7 +16,6 @@ from typing import Any, Final
 import msgspec
 from pynori_core.base import xxh3_64_of
 
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
@@ -134,16 +133,7 @@ class DatabaseShard(Part):
         arguments = (self._database, shard, shards, self._host.rand, guard)
         instance = StrongShard(*arguments) if shard.is_strong else EventualShard(*arguments, self._host.late_results)
         self.instance = self._database.neighbours = instance
-        self._note_levels()
-        self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(self._look))
-
-    def _look(self) -> None:
-        self._note_levels()
-        self.on_look()
-
-    def _note_levels(self) -> None:
-        if self.instance is not None:
-            self.instance.has_old_nodes = bool(self._state.nodes_below(Feature.SHARD_ISOLATION))
+        self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(lambda: self.on_look()))
 
     def _detach(self) -> None:
         """Make this an unsharded database again, because its conversion to a sharded one was cancelled.

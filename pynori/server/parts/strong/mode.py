@@ -15,7 +15,6 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from pynori import limits
-from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import strong
 from pynori.cluster.model.strong import Stage
 from pynori.cluster.state import ClusterState
@@ -36,13 +35,6 @@ _RETRY_S: Final = 0.5
 CANCELLED_WRITES_MAX: Final = 1_024  # that stay noted. Voiding one costs a commit, and its client may still repeat it.
 
 Result = TypeVar("Result")
-
-
-def obstacle_of(record: Record, state: ClusterState) -> str:
-    """Return what the conversion of a database waits for, or "". Beside an older node, no command can note that."""
-    if strong.is_converting_in_place(record) and (older := state.nodes_below(Feature.STRONG_DATABASES)):
-        return f"node {', '.join(sorted(older))} runs a version before 0.4.0"
-    return strong.conversion_of(record).waits_for
 
 
 class Mode(Part):
@@ -115,7 +107,7 @@ class Mode(Part):
 
     def problems(self) -> list[Problem]:
         problems = [] if self.instance is None else self.instance.problems()
-        if reason := self._failure or obstacle_of(self._record, self._state):
+        if reason := self._failure or strong.conversion_of(self._record).waits_for:
             advice = f"To follow it, run: {format_group_command('consistency', self._database.name)}"
             problems = [*problems, Problem("conversion", f"the conversion of its consistency waits: {reason}", advice)]
         return problems

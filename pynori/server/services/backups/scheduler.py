@@ -267,7 +267,7 @@ class Backups(Service):
                 plans = self._plans.setdefault(key, {})
                 try:
                     plans[task.id] = plan_of(task.stored)
-                # Version 0.1 may have stored anything. It must not stop the server or other tasks.
+                # A stored task may hold anything. It must not stop the server or other tasks.
                 except Exception as error:
                     plans[task.id] = f"the backup '{task.name}' cannot run: {error}"
                 self._changed.set()

@@ -24,8 +24,6 @@ from pynori.cluster.state import ClusterState
 from pynori.server.tasks.backups.definition import Plan
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
-FEATURE = "backup tasks"  # The feature's name in the error about nodes that are too old for it.
-
 
 class Made(msgspec.Struct, frozen=True):
     """Describes one backup file that has been written."""

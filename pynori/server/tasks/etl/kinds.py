@@ -47,7 +47,7 @@ class EtlKind(ABC):
     title: str  # for messages
 
     def tasks(self, record: Definition) -> list[TaskDefinition]:
-        """Return the tasks that have an id and a name. Earlier versions have stored disabled ones unchecked."""
+        """Return the tasks that have an id and a name. Stored tasks that are disabled may be malformed."""
         tasks = map(TaskDefinition, _objects_in(record.get(self.list_name)))
         return [task for task in tasks if task.id and task.name]
 

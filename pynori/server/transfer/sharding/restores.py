@@ -83,7 +83,6 @@ class ShardRestore:
         state = self._state
         state.records.check_creation()
         await state.found()
-        await server.sharding.changes.require_upgrade()
         placed = state.sharded.place(1, [() for _ in self._parts], ())
         groups: list[dict[str, Any]] = [
             {

@@ -1,0 +1,75 @@
+"""A node that applies a release's Raft entries only after the upgrade reaches the same state as the release."""
+
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from pynori.cluster.commands.table import COMMANDS
+from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
+from pynori.cluster.raft.types import EntryKind, Membership
+from pynori.errors import StorageFailed
+from pynori.protocol.hello import PROTOCOL
+from pynori.upgrade.cluster.commands import stored_commands
+from tests.compat.make_logs import apply_log
+
+LOGS = json.loads((Path(__file__).parent / "logs" / "0.4.0.json").read_text())
+
+
+def entries_of(name, protocol=None):
+    """Return the entries of a golden log, as they are or as a proposer with a protocol number would write them."""
+    entries = [(step["kind"], bytes.fromhex(step["data"])) for step in LOGS[name]]
+    if protocol is None:
+        return entries
+    return [
+        (kind, msgspec.msgpack.encode([*msgspec.msgpack.decode(data), protocol]) if kind == EntryKind.NORMAL else data)
+        for kind, data in entries
+    ]
+
+
+@pytest.mark.parametrize("name", LOGS)
+def test_each_entry_has_the_effects_that_it_had_in_the_release(name):
+    for step, effects in zip(LOGS[name], apply_log(entries_of(name)), strict=True):
+        assert effects == {"changes": step["changes"], "errors": step["errors"]}
+
+
+@pytest.mark.parametrize("story", ["two spellings", "sharding during a conversion"])
+def test_a_new_entry_has_the_present_meaning_whatever_the_level(story):
+    low, high = LOGS[f"{story} below level 5"][-1], LOGS[f"{story} at level 5"][-1]
+    effects = apply_log(entries_of(f"{story} below level 5", PROTOCOL))
+
+    def outcome(step):
+        return step["errors"], (step["changes"].get("deleting db") or {}).get("folders")
+
+    assert outcome(effects[-1]) == outcome(high) != outcome(low)
+    assert not any("cluster level" in step["changes"] for step in effects)
+
+
+def test_a_command_that_is_no_longer_proposed_counts_only_in_a_stored_entry():
+    assert stored_commands(0).keys() > COMMANDS.keys()
+    with pytest.raises(StorageFailed, match=r"'shards\.upgrade' 1"):
+        apply_log(entries_of("commands that are no longer proposed", PROTOCOL))
+
+
+def test_an_entry_of_a_later_protocol_stops_the_node():
+    with pytest.raises(StorageFailed, match="does not support"):
+        apply_log(entries_of("kept files", PROTOCOL + 1))
+
+
+def test_the_first_forms_of_notes_about_files_are_read():
+    changes = {
+        ("records", "new"): {"DatabaseName": "New", "Topology": {"Members": ["A"]}},
+        ("creating", "new"): True,
+        ("deleting", "old"): {"name": "Old", "nodes": ["A"]},
+    }
+    store = Store.open(None, None)
+    try:
+        store.load(SMALL_TABLES)
+        store.begin({"id": 1}, Membership(), 1)
+        store.write(Round(applied=2, applied_term=1, changes=changes))
+        tables = store.load(SMALL_TABLES).tables
+    finally:
+        store.close()
+    assert tables["creating"] == {"new": {"nodes": ["A"]}}
+    assert tables["deleting"] == {"old": {"name": "Old", "nodes": {"A": 0}}}
