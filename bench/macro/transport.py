@@ -60,7 +60,7 @@ class Costs(NamedTuple):
 
 def build_release(commit: str) -> list[str]:
     """Build a release unless it is there, and return the command that runs its server."""
-    script = f"from tests.system.upgrade.rolling import build_release; print(build_release({commit!r}))"
+    script = f"from tests.system.upgrade.releases import build_release; print(build_release({commit!r}))"
     built = subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True)
     folder = Path(built.stdout.splitlines()[-1])
     return ["env", "-C", str(folder), f"PYTHONPATH={folder}:{folder / 'ext'}", *SERVE]

@@ -112,6 +112,10 @@ class Scenario:
     def directory(self, node: int) -> Path:
         return self._directory / f"node{node}"
 
+    def log_text(self) -> str:
+        """Return what all nodes have logged so far."""
+        return (self._directory / "log").read_text()
+
     def process_id(self, node: int) -> int:
         return self._servers[node].process.pid
 
