@@ -148,7 +148,7 @@ def as_stored(value: Any) -> Any:
 
 
 class GreatNumber(float):
-    """Stands for a stored number that is too large for a float, which earlier versions accepted. Its value is infinite.
+    """Stands for a number in stored data that is too large for a float. Its value is infinite.
 
     A document that contains one is refused when it is stored again. A plain infinity would silently become null.
     """

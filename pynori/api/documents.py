@@ -5,7 +5,7 @@ documents of other collections, and those that have expired but are not deleted 
 
 A *short key* is an integer, a UUID, or a string without a slash. It names the document of the collection whose id is
 that key, either with or without the collection's prefix: `7` names `products/7` or `7`. A new document gets the *usual*
-id, and the second one is the *other* id. The released API fixes which is which: a string stays as it is, and an integer
+id, and the second one is the *other* id. The API fixes which is which: a string stays as it is, and an integer
 or a UUID gets the prefix.
 """
 

@@ -77,7 +77,6 @@ _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, exce
     "change_matching": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
-_HELD_BY_READER = "a process that has opened it read-only"  # how the engine names the owner of a shared lock
 _OpenFiles = Callable[[local_sockets.FileLock], Held]
 _now_ms = SystemClock().monotonic_ms
 
@@ -108,7 +107,7 @@ def find_holder(folder: BoundFolder, options: Options, open_files: _OpenFiles) -
     deadline_ms = _now_ms() + options.timeout_ms
     while _now_ms() < deadline_ms:
         if (lock := local_sockets.FileLock.take(folder.path, is_shared=options.read_only)) is not None:
-            held = _open_locked(open_files, lock, deadline_ms)
+            held = _open_locked(folder, options, open_files, lock, deadline_ms)
             if options.read_only:
                 lock.close()
             return held, held.id
@@ -141,7 +140,9 @@ def _read_hello(channel: Channel, folder: BoundFolder, options: Options) -> str:
     return str(id)
 
 
-def _open_locked(open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_ms: float) -> Held:
+def _open_locked(
+    folder: BoundFolder, options: Options, open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_ms: float
+) -> Held:
     """Open the files of a folder whose lock this process has taken. The lock is released if that fails.
 
     Readers get until the deadline to give the files up (`reader.py`).
@@ -152,7 +153,7 @@ def _open_locked(open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_
             try:
                 return open_files(lock)
             except DatabaseInUse as error:
-                if not error.message.endswith(_HELD_BY_READER):
+                if options.read_only or _has_writer(folder):
                     # A killed holder releases its locks one by one, so the engine's may outlast the folder's.
                     if _now_ms() > grace_end_ms:
                         raise
@@ -162,6 +163,14 @@ def _open_locked(open_files: _OpenFiles, lock: local_sockets.FileLock, deadline_
     except BaseException:
         lock.close()
         raise
+
+
+def _has_writer(folder: BoundFolder) -> bool:
+    """Return whether a process has the engine's lock exclusively. Readers share it."""
+    lock = local_sockets.FileLock.take(folder.path / "lock", is_shared=True)
+    if lock is not None:
+        lock.close()
+    return lock is None
 
 
 def _no_response_message(folder: BoundFolder, options: Options) -> str:

@@ -23,7 +23,7 @@ def prepare_process() -> None:
 def refuse_partial_patch() -> None:
     """Raise InvalidArgument if the patches would keep the thread of an event loop from working."""
     if not green.is_patched() and not queue.SimpleQueue.__module__.startswith("gevent"):
-        return  # The queues of older versions work between real threads.
+        return  # The queues of older versions of gevent work between real threads.
     if unpatched := [module for module in _WAITING_MODULES if not green.is_patched(module)]:
         raise InvalidArgument(
             f"gevent has patched some modules but not {', '.join(unpatched)}, so the threads of an embedded database "

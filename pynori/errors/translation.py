@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import errno
 import functools
-import os
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
@@ -89,8 +88,13 @@ def lacks_space(error: BaseException) -> bool:
     """Whether a full disk or quota is the cause, also of a failed sync and of the refusals that follow it."""
     from pynori_core import base as engine
 
-    causes = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
-    return isinstance(error, DiskFull | engine.DiskFull) or any(each in str(error) for each in causes)
+    cause: BaseException | None = error
+    while cause is not None:
+        is_full = getattr(cause, "errno", None) in (errno.ENOSPC, errno.EDQUOT)
+        if is_full or isinstance(cause, DiskFull | engine.DiskFull):
+            return True
+        cause = cause.__cause__
+    return False
 
 
 def unique_container_error(fields: Sequence[str], texts: Sequence[bytes]) -> InvalidArgument | None:

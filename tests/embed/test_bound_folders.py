@@ -88,7 +88,7 @@ def test_an_older_copy_refuses_the_positions_of_another_history() -> None:
         for position in positions:
             with pytest.raises(PositionTooOld, match="another copy"):
                 db.watch(since=position)
-            db.watch(since=position.partition("|row=")[0]).close()  # the form of 0.3.0
+            db.watch(since=position.partition("|row=")[0]).close()  # A stored position may lack the checksum.
 
 
 def test_a_child_and_a_changed_link_keep_to_the_directory() -> None:

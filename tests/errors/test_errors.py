@@ -1,5 +1,7 @@
 """The tree of errors: each with a wire name, a status and a code; the engine's errors all have one of ours."""
 
+import errno
+import os
 from types import SimpleNamespace
 
 import pytest
@@ -35,6 +37,11 @@ def test_engine_errors_become_ours(kind: type[engine.EngineError]) -> None:
     advice = ". In Python, see db.conflict() and db.resolve_conflict()." if kind is engine.ConflictError else ""
     assert str(ours) == "page 41" + advice and ours.__cause__ is original
     assert (type(ours) is errors.InternalError) == (kind is engine.InvariantError)
+
+
+def test_a_full_disk_is_recognized_by_the_number_of_its_cause_and_not_by_words() -> None:
+    assert errors.lacks_space(errors.from_engine(engine.Poisoned("no more writes", 0, errno.EDQUOT)))
+    assert not errors.lacks_space(errors.StorageFailed(f"the file '{os.strerror(errno.ENOSPC)}' is damaged"))
 
 
 def test_known_names_and_statuses() -> None:

@@ -1,7 +1,7 @@
 """Lets the database compute a grouping or an aggregate by a scan (`documents/scan_plans.py`).
 
 This is a fast path for `aggregates.py`. It declines if the engine does not know an expression or a class, if it is not
-sure of a single document, if the server is too old, or if an index finds so few candidates that reading them is faster.
+sure of a single document, or if an index finds so few candidates that reading them is faster.
 """
 
 from __future__ import annotations

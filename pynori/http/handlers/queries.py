@@ -525,7 +525,7 @@ def stream_pieces(
     pieces = response.lines() if form == "jsonl" else response.object_pieces()
     if form == "jsonl" and is_from_node(request):
         return with_failure_for_node(pieces, request.url)
-    if may_fail_late(planned) and not is_checked:  # the scans of Pynori 0.1.0 overlook an error at the end
+    if may_fail_late(planned) and not is_checked:  # A download would take the error for its last line.
         return with_error_at_end(pieces, ERROR_ENDINGS[form], request.url)
     return pieces
 

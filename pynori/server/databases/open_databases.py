@@ -331,4 +331,6 @@ def _load_failure(record: Record, error: Exception) -> PynoriError:
         return from_engine(error)
     if isinstance(error, PynoriError):
         return error
-    return DatabaseLoadFailure(str(error) if isinstance(error, OSError) else why_failed(record, error))
+    failure = DatabaseLoadFailure(str(error) if isinstance(error, OSError) else why_failed(record, error))
+    failure.__cause__ = error
+    return failure
