@@ -47,8 +47,6 @@
 #include <malloc.h>
 #include <sched.h>
 #include <semaphore.h>
-#include <sys/epoll.h>
-#include <sys/eventfd.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <sys/vfs.h>
@@ -56,6 +54,13 @@
 #include <mach/thread_act.h>
 #include <sys/mount.h>
 #include <xlocale.h>
+#endif
+
+#ifdef __linux__ /* for socket sets, which have no POSIX form */
+#include <sys/epoll.h>
+#include <sys/eventfd.h>
+#else
+#include <sys/event.h>
 #endif
 
 /* ---- Threads */
@@ -295,8 +300,8 @@ static inline void pyn_wake_wait(pyn_wake wake) {
 /* ---- Sockets
  *
  * A *socket set* reports when its sockets become readable or writable. It reports that once, and need not do so again
- * until `pyn_socket_set_expect` has said that the socket is exhausted. A report may be spurious. The set's `descriptor`
- * is readable while it has reports, and after its `wake` was woken. One thread at a time may call these functions.
+ * until the socket has been exhausted. A report may be spurious. The set's `descriptor` is readable while it has
+ * reports, and after its `wake` was woken. One thread at a time may call these functions.
  *
  * A set is opened in zeroed memory, and has to be closed even if that has failed.
  */
@@ -313,32 +318,38 @@ static inline int pyn_accept(int listening, struct sockaddr *peer, socklen_t *pe
 }
 
 #if PYN_LINUX
-
 #define PYN_SOCKET_NONBLOCKING SOCK_NONBLOCK /* as a part of a socket's type */
+#else
+#define PYN_SOCKET_NONBLOCKING 0
+#endif
+
+typedef struct {
+    int descriptor;
+    pyn_wake wake;
+} pyn_socket_set;
+
+static inline void pyn_socket_set_close(pyn_socket_set *set) {
+    if (set->descriptor >= 0) close(set->descriptor);
+    pyn_wake_close(set->wake);
+}
+
+#ifdef __linux__
+
 #define PYN_EVENT_WRITABLE EPOLLOUT
 #define PYN_EVENT_BROKEN (EPOLLHUP | EPOLLERR)
 #define PYN_EVENT_HIDES_INPUT (EPOLLPRI | EPOLLRDHUP) /* A read stops short at an urgent byte and at the peer's end. */
 
 typedef struct epoll_event pyn_socket_event;
 
-typedef struct {
-    int descriptor;
-    pyn_wake wake; /* Each write is an edge, so it is never cleared. */
-} pyn_socket_set;
-
 static inline int pyn_socket_set_open(pyn_socket_set *set) {
     struct epoll_event event = {EPOLLIN | EPOLLET, {.ptr = NULL}};
     set->wake.reader = -1;
     set->descriptor = epoll_create1(EPOLL_CLOEXEC);
     if (set->descriptor < 0) return errno;
-    set->wake = pyn_wake_open();
+    /* Each write is an edge, so this is never cleared. */
+    set->wake.reader = set->wake.writer = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
     if (set->wake.reader < 0) return errno;
     return epoll_ctl(set->descriptor, EPOLL_CTL_ADD, set->wake.reader, &event) == 0 ? 0 : errno;
-}
-
-static inline void pyn_socket_set_close(pyn_socket_set *set) {
-    if (set->descriptor >= 0) close(set->descriptor);
-    pyn_wake_close(set->wake);
 }
 
 static inline int pyn_socket_set_add(pyn_socket_set *set, int descriptor, void *owner) {
@@ -350,166 +361,59 @@ static inline void pyn_socket_set_remove(pyn_socket_set *set, int descriptor) {
     epoll_ctl(set->descriptor, EPOLL_CTL_DEL, descriptor, NULL);
 }
 
-/* The sockets are edge-triggered, so the kernel knows this by itself. */
-static inline void pyn_socket_set_expect(pyn_socket_set *set, int descriptor, int input, int room) {}
-
 /* Returns the number of events, or -1. */
 static inline int pyn_socket_set_wait(pyn_socket_set *set, pyn_socket_event *events, int count_max, int timeout_ms) {
     return epoll_wait(set->descriptor, events, count_max, timeout_ms);
 }
 
-#else /* POSIX has no descriptor that stands for a set of others. So a *watcher* thread polls them, and wakes `wake`. */
+#else
 
-#define PYN_SOCKET_NONBLOCKING 0
-#define PYN_EVENT_WRITABLE POLLOUT
-#define PYN_EVENT_BROKEN (POLLHUP | POLLERR | POLLNVAL)
-#define PYN_EVENT_HIDES_INPUT 0 /* poll reports what a short read has left. */
-#define PYN_WATCHER_RETRY_MS 10 /* after a poll has failed */
+#define PYN_EVENT_WRITABLE 1
+#define PYN_EVENT_BROKEN 2
+#define PYN_EVENT_HIDES_INPUT 4 /* This is every report of input, because kqueue does not tell of an urgent byte. */
 
 typedef struct {
     uint32_t events;
     struct { void *ptr; } data;
 } pyn_socket_event;
 
-typedef struct {
-    void *owner;    /* NULL: the descriptor is not in the set */
-    short expected; /* events that the watcher polls for */
-    short happened; /* events that have yet to be reported */
-} pyn_socket_slot;
-
-typedef struct {
-    int descriptor;
-    pyn_wake wake;
-    pyn_wake changed;       /* makes the watcher read the slots again */
-    pthread_t watcher;
-    pthread_mutex_t mutex;  /* guards the rest */
-    int is_watched;
-    pyn_socket_slot *slots; /* by descriptor */
-    int slot_count;
-    int last_slot;          /* at which the last search for reports has ended, so that all sockets get their turn */
-} pyn_socket_set;
-
-/* Lists what the watcher has to poll, and returns the count. `polled` has room for all slots and one more. */
-static inline nfds_t pyn_watcher_list(const pyn_socket_set *set, struct pollfd *polled) {
-    nfds_t count = 0;
-    polled[count++] = (struct pollfd){set->changed.reader, POLLIN, 0};
-    for (int descriptor = 0; descriptor < set->slot_count; descriptor++) {
-        short expected = set->slots[descriptor].expected;
-        if (expected != 0) polled[count++] = (struct pollfd){descriptor, expected, 0};
-    }
-    return count;
-}
-
-/* Notes the results of a poll. A descriptor that was reused meanwhile gets a spurious report. */
-static inline void pyn_watcher_note(pyn_socket_set *set, const struct pollfd *polled, nfds_t count) {
-    int has_reports = 0;
-    if (polled[0].revents != 0) pyn_wake_clear(set->changed);
-    for (nfds_t i = 1; i < count; i++) {
-        pyn_socket_slot *slot = &set->slots[polled[i].fd];
-        if (polled[i].revents == 0 || slot->owner == NULL) continue;
-        slot->happened |= polled[i].revents;
-        slot->expected &= polled[i].revents & PYN_EVENT_BROKEN ? 0 : ~polled[i].revents;
-        has_reports = 1;
-    }
-    if (has_reports) pyn_wake_up(set->wake);
-}
-
-static inline void *pyn_watcher_run(void *argument) {
-    pyn_socket_set *set = (pyn_socket_set *)argument;
-    pthread_mutex_lock(&set->mutex);
-    while (set->is_watched) {
-        struct pollfd *polled = (struct pollfd *)malloc((set->slot_count + 1) * sizeof *polled);
-        nfds_t count = polled == NULL ? 0 : pyn_watcher_list(set, polled);
-        pthread_mutex_unlock(&set->mutex);
-        if (polled == NULL || poll(polled, count, -1) < 0) {
-            /* Memory is short, or the limit of open files was lowered. Spurious reports keep the sockets served. */
-            poll(NULL, 0, PYN_WATCHER_RETRY_MS);
-            for (nfds_t i = 0; i < count; i++) polled[i].revents = polled[i].events;
-        }
-        pthread_mutex_lock(&set->mutex);
-        if (polled != NULL) pyn_watcher_note(set, polled, count);
-        free(polled);
-    }
-    pthread_mutex_unlock(&set->mutex);
-    return NULL;
-}
-
 static inline int pyn_socket_set_open(pyn_socket_set *set) {
-    pthread_mutex_init(&set->mutex, NULL);
+    struct kevent change;
+    set->wake.reader = -1;
+    set->descriptor = kqueue();
+    if (set->descriptor < 0) return errno;
     set->wake = pyn_wake_open();
-    set->changed = pyn_wake_open();
-    if (set->wake.reader < 0 || set->changed.reader < 0) return errno;
-    set->descriptor = set->wake.reader;
-    set->is_watched = 1;
-    int result = pyn_thread_create(&set->watcher, pyn_watcher_run, set);
-    if (result != 0) set->is_watched = 0;
-    return result;
+    if (set->wake.reader < 0) return errno;
+    EV_SET(&change, set->wake.reader, EVFILT_READ, EV_ADD, 0, 0, NULL);
+    return kevent(set->descriptor, &change, 1, NULL, 0, NULL) == 0 ? 0 : errno;
 }
 
-static inline void pyn_socket_set_close(pyn_socket_set *set) {
-    if (set->is_watched) {
-        pthread_mutex_lock(&set->mutex);
-        set->is_watched = 0;
-        pthread_mutex_unlock(&set->mutex);
-        pyn_wake_up(set->changed);
-        pthread_join(set->watcher, NULL);
-    }
-    pyn_wake_close(set->changed);
-    pyn_wake_close(set->wake);
-    pthread_mutex_destroy(&set->mutex);
-    free(set->slots);
-}
-
-static inline int pyn_socket_set_grow(pyn_socket_set *set, int slot_count) {
-    pyn_socket_slot *slots = (pyn_socket_slot *)realloc(set->slots, slot_count * sizeof *slots);
-    if (slots == NULL) return ENOMEM;
-    memset(slots + set->slot_count, 0, (slot_count - set->slot_count) * sizeof *slots);
-    set->slots = slots;
-    set->slot_count = slot_count;
-    return 0;
+static inline int pyn_socket_set_change(pyn_socket_set *set, int descriptor, int flags, void *owner) {
+    struct kevent changes[2];
+    EV_SET(&changes[0], descriptor, EVFILT_READ, flags, 0, 0, owner);
+    EV_SET(&changes[1], descriptor, EVFILT_WRITE, flags, 0, 0, owner);
+    return kevent(set->descriptor, changes, 2, NULL, 0, NULL) == 0 ? 0 : errno;
 }
 
 static inline int pyn_socket_set_add(pyn_socket_set *set, int descriptor, void *owner) {
-    pthread_mutex_lock(&set->mutex);
-    int result = descriptor < set->slot_count ? 0 : pyn_socket_set_grow(set, descriptor + 1);
-    if (result == 0) set->slots[descriptor] = (pyn_socket_slot){owner, POLLIN | POLLOUT, 0};
-    pthread_mutex_unlock(&set->mutex);
-    pyn_wake_up(set->changed);
-    return result;
+    return pyn_socket_set_change(set, descriptor, EV_ADD | EV_CLEAR, owner);
 }
 
 static inline void pyn_socket_set_remove(pyn_socket_set *set, int descriptor) {
-    pthread_mutex_lock(&set->mutex);
-    if (descriptor < set->slot_count) set->slots[descriptor] = (pyn_socket_slot){NULL, 0, 0};
-    pthread_mutex_unlock(&set->mutex);
-    pyn_wake_up(set->changed); /* A poll that is under way would keep the socket open. */
+    pyn_socket_set_change(set, descriptor, EV_DELETE, NULL);
 }
 
-static inline void pyn_socket_set_expect(pyn_socket_set *set, int descriptor, int input, int room) {
-    short added = 0;
-    pthread_mutex_lock(&set->mutex);
-    if (descriptor < set->slot_count && set->slots[descriptor].owner != NULL) {
-        added = ((input ? POLLIN : 0) | (room ? POLLOUT : 0)) & ~set->slots[descriptor].expected;
-        set->slots[descriptor].expected |= added;
-    }
-    pthread_mutex_unlock(&set->mutex);
-    if (added != 0) pyn_wake_up(set->changed);
-}
-
+/* Returns the number of events, or -1. A socket may have one for each direction. */
 static inline int pyn_socket_set_wait(pyn_socket_set *set, pyn_socket_event *events, int count_max, int timeout_ms) {
-    struct pollfd awaited = {set->descriptor, POLLIN, 0};
-    int count = 0;
-    if (timeout_ms != 0) poll(&awaited, 1, timeout_ms);
-    pyn_wake_clear(set->wake);
-    pthread_mutex_lock(&set->mutex);
-    for (int step = 0; step < set->slot_count && count < count_max; step++) {
-        set->last_slot = (set->last_slot + 1) % set->slot_count;
-        pyn_socket_slot *slot = &set->slots[set->last_slot];
-        if (slot->happened != 0) events[count++] = (pyn_socket_event){(uint32_t)slot->happened, {slot->owner}};
-        slot->happened = 0;
+    struct kevent reports[count_max];
+    struct timespec timeout = {timeout_ms / 1000, timeout_ms % 1000 * 1000000L};
+    int count = kevent(set->descriptor, NULL, 0, reports, count_max, timeout_ms < 0 ? NULL : &timeout);
+    for (int i = 0; i < count; i++) {
+        events[i].data.ptr = reports[i].udata;
+        events[i].events = reports[i].filter == EVFILT_WRITE ? PYN_EVENT_WRITABLE : PYN_EVENT_HIDES_INPUT;
+        if (reports[i].flags & (EV_EOF | EV_ERROR)) events[i].events |= PYN_EVENT_BROKEN;
+        if (reports[i].udata == NULL) pyn_wake_clear(set->wake);
     }
-    pthread_mutex_unlock(&set->mutex);
-    if (count == count_max) pyn_wake_up(set->wake);
     return count;
 }
 

@@ -176,7 +176,6 @@ cdef void poller_end_turn(Poller* poller, Link* link) noexcept nogil:
         complete(completed, link.detach)
         link.detach = NULL
         return
-    socket_set_expect(&poller.sockets, link.descriptor, not link.is_readable, not link.is_writable)
     if link_can_send(link) or link_can_receive(link):
         list_add(&poller.waiting, link)
 

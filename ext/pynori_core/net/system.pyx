@@ -43,7 +43,6 @@ cdef extern from "pynori_system.h" nogil:
     void socket_set_close "pyn_socket_set_close"(SocketSet* sockets) noexcept
     int socket_set_add "pyn_socket_set_add"(SocketSet* sockets, int descriptor, void* owner) noexcept
     void socket_set_remove "pyn_socket_set_remove"(SocketSet* sockets, int descriptor) noexcept
-    void socket_set_expect "pyn_socket_set_expect"(SocketSet* sockets, int descriptor, bint input, bint room) noexcept
     int socket_set_wait "pyn_socket_set_wait"(SocketSet* sockets, SocketEvent* events, int count_max,
                                               int timeout_ms) noexcept
     int accept_socket "pyn_accept"(int listening_descriptor, sockaddr* peer, socklen_t* peer_size) noexcept
