@@ -188,14 +188,6 @@ class PayloadTooLarge(LimitExceeded):
     code = "payload_too_large"
 
 
-class ProtocolMismatch(PynoriError):
-    """A client, node or folder holder has another protocol number. The message names both releases."""
-
-    status = 400
-    wire_name = "Pynori.ProtocolMismatchException"
-    code = "protocol_mismatch"
-
-
 class UnsupportedEncoding(BadRequest):
     """The body is compressed in a way that the server does not know."""
 
@@ -320,6 +312,14 @@ class PreconditionFailed(Conflict):
 
     status = 412
     code = "precondition_failed"
+
+
+class ProtocolMismatch(PynoriError):
+    """A client, node or folder holder has another protocol number. The message names both releases."""
+
+    status = 412  # With 400, an ETL task or an import would blame the documents that it has sent, and skip them.
+    wire_name = "Pynori.ProtocolMismatchException"
+    code = "protocol_mismatch"
 
 
 class LockLost(Conflict):

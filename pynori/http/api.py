@@ -110,7 +110,7 @@ The server ignores a slash after the id, and what follows it.
 
 Each response has the header `Pynori-Protocol`, with the server's protocol number and its release. `GET /build/version`
 returns the number as `PynoriProtocol`. `pynori.open` and the command line send the same header. If the numbers differ,
-the request gets the status 400 and changes nothing. A proxy must pass the header on.
+the request gets the status 412 and changes nothing. A proxy must pass the header on.
 
 Other programs send no number, and work with every release. If such a program asks for an end mark, it should send a
 `User-Agent`, as curl, browsers and most libraries do. The server may otherwise refuse it as a client of Pynori that

@@ -64,7 +64,7 @@ def test_an_invitation_without_a_protocol_number_is_refused(tmp_path):
             b"GET /cluster/channel HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: pynori/1\r\n"
             b'Pynori-Operation: join\r\nPynori-Hello: {"topology": "other", "tag": "B", "from": "A"}\r\n\r\n'
         )
-        assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 400 ")
+        assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 412 ")
         message = json.loads(await reader.readuntil(b"}"))["Message"]
         writer.close()
         assert "before protocol numbers" in message and f"Pynori {RELEASE}" in message

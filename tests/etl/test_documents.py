@@ -11,6 +11,7 @@ import pynori
 from pynori import limits
 from pynori.client.bulk_insert import bulk_insert
 from pynori.client.http import HttpClient, RequestFailed
+from pynori.errors import ProtocolMismatch
 from tests.etl.conftest import Db
 from tests.waiting import wait_until
 
@@ -192,6 +193,21 @@ def test_the_page_of_a_proxy_confirms_nothing(db, target, intercept):
     db.put("orders/1")
     feed(db, target, "")
     assert "not that of a database" in db.error() and db.stats()["LagDocuments"] == 1
+
+
+def test_a_target_that_gets_another_protocol_number_fails_no_document(db, target, intercept):
+    has_other_protocol = True
+
+    def refuse(body):
+        if has_other_protocol:
+            raise RequestFailed(ProtocolMismatch.status, ProtocolMismatch.wire_name, "another protocol")
+
+    intercept(refuse)
+    db.put("orders/1")
+    feed(db, target, "")
+    assert "another protocol" in db.error() and not db.failures()
+    has_other_protocol = False
+    wait_until(lambda: list(target.documents()) == ["orders/1"])
 
 
 def test_a_slow_target_is_a_problem(db, target, intercept, monkeypatch):

@@ -125,7 +125,7 @@ def test_a_server_tells_its_own_client_without_a_number_from_other_programs(url:
     with pynori.open(url) as db:
         document = f"{server.url}/databases/{db.name}/docs?id=notes/1"
         own_write = OWN_FIELDS | {"Pynori-Literal-Ids": "true"}
-        refusal = (400, ProtocolMismatch.code)
+        refusal = (412, ProtocolMismatch.code)
         assert send(f"{server.url}/topology?name={db.name}", "GET", None, OWN_FIELDS) == refusal
         assert send(document, "PUT", b"{}", own_write) == refusal and "notes/1" not in db
         for fields in ({}, OWN_FIELDS, own_write | {"User-Agent": "curl/8"}):
