@@ -23,7 +23,6 @@ from typing import IO, TYPE_CHECKING, Any
 from pynori_core.base import EngineError
 from pynori_core.documents import (
     EMPTY_FRAME,
-    LATEST_FRAME_VERSION,
     Applied,
     Batch,
     CommandResult,
@@ -761,8 +760,8 @@ class Database:
 
     @with_our_errors
     def outgoing(
-        self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False,
-        until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION, buckets: bytes | None = None,
+        self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *,
+        until: tuple[int, int] = (0, 0), buckets: bytes | None = None,
     ) -> Outgoing:  # fmt: skip
         """Read the items after the etag `since` from one snapshot, to replicate them to another instance. Blocks.
 
@@ -770,12 +769,10 @@ class Database:
 
         skip: the receiver's change vector. What it already has is left out.
         own: the receiver itself applies cluster-wide transactions from this one on, so they are left out too.
-        plain: the receiver does not support extensions.
         until: a time in ticks and an etag. A transaction that is later than both is held back, with all after it.
-        frame_version: the latest version of frames that the receiver reads.
         buckets: the buckets that the receiver holds, if it is a shard. The items of other buckets are left out.
         """
-        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version, buckets)
+        return outgoing(self._store, since, skip, items_max, bytes_max, own, *until, buckets)
 
     def replicated_position(self, source: str) -> int:
         """The etag up to which the instance `source` has been replicated to here; 0: nothing yet."""

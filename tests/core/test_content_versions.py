@@ -17,6 +17,7 @@ from pynori.documents.series.commands import SeriesChange
 from pynori.replication.conflicts import ConflictRules, ordered, script_input, winner
 from tests.core.carrying import any_command, append, attach, increment
 from tests.core.instance import Instance, meet
+from tests.core.stripped_frames import without_content_versions
 from tests.core.test_extensions import purge
 
 LATEST = ConflictRules(to_latest=True)
@@ -138,15 +139,14 @@ def test_the_history_ends_with_the_content_that_stays(group: list[Instance], del
         snapshot.close()
 
 
-def test_a_merge_beats_what_an_older_release_resolves(group: list[Instance]) -> None:
-    """B gets frames of version 2, sees a conflict and takes the latest version, which is the counter's."""
+def test_a_merge_beats_what_was_resolved_without_content_versions(group: list[Instance]) -> None:
+    """B lacks the content version, as in stored data. It sees a conflict, and takes the latest version."""
     a, b, _ = group
     b.put("i", state="paid")
     a.run(increment("i", "views"))
-    old = outgoing(a.store, 0, b.vector, 100, 1 << 20, frame_version=2)
-    assert old.frame[3] == 2
+    old = outgoing(a.store, 0, b.vector, 100, 1 << 20)
     a.pull(b)
-    b.apply(old.frame, old.vector)
+    b.apply(without_content_versions(old.frame), old.vector)
     resolve(b)
     assert b.get("i")["state"] == "open" and agreed_state(group) == "paid"
 

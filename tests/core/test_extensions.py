@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from pynori_core.base import ConflictError, InvalidArgument, VersionError
-from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, DocumentStore, add_frame, outgoing
+from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, DocumentStore, outgoing
 from pynori_core.storage import Env
 from pynori_core.tools import Compaction, check_documents
 from pynori_core.writer import DocumentWriter
@@ -155,33 +155,6 @@ def test_with_revisions_each_transaction_arrives_whole(a: Instance, b: Instance)
         position = sent.last_etag
         assert sum((b.get(id) or {"n": 0})["n"] for id in "xyz") == 0
     assert sorted(a.items()) == sorted(b.items()) and values(a) == values(b)
-
-
-def test_a_receiver_without_extensions_gets_what_is_before_them(a: Instance) -> None:
-    """An old receiver gets the items before the first extension. The sender then raises and skips nothing."""
-    a.put("plain")
-    a.put("x")
-    a.run(increment("x", "n"))
-    sent = outgoing(a.store, 0, "", 100, 1 << 20, plain=True)
-    assert (sent.items, sent.frame[3], sent.ended) == (1, 1, False)
-    with pytest.raises(VersionError, match="when it is upgraded"):
-        outgoing(a.store, sent.last_etag, "", 100, 1 << 20, plain=True)
-
-
-def test_a_receiver_without_extensions_gets_no_frame_that_it_refuses() -> None:
-    """A transaction of more than 131,072 items is split for it, and for nobody else."""
-    source, relay = Instance("A"), Instance("B")
-    relayed = Batch()
-    for half in (0, 65_537):
-        batch = Batch()
-        for number in range(65_537):
-            batch.put(str(half + number), b"{}")
-        source.writer.execute(batch)
-        add_frame(relayed, source.outgoing(half, "").frame)
-    relay.writer.execute_frame(relayed)
-    first = outgoing(relay.store, 0, "", 1, 1, plain=True)
-    rest = outgoing(relay.store, first.last_etag, "", 1, 1, plain=True)
-    assert (first.items, first.ended, rest.items, relay.outgoing(0, "").items) == (131_072, False, 2, 131_074)
 
 
 def test_a_transaction_that_revisions_blow_up_still_travels() -> None:

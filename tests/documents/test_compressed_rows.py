@@ -187,7 +187,7 @@ def test_rows_leave_the_files_as_if_they_were_plain(folder: Path) -> None:
         with opened(folder) as (store, _), DocumentSnapshot(store) as snapshot:
             assert backup_rows(snapshot, 0, rows)[1] == COUNT
             records = [backup_records(snapshot, of_collections, b"\0", 99) for of_collections in (False, True)]
-            return rows, records, outgoing(store, 0, "", 10_000, 1 << 24, plain=True).frame
+            return rows, records, outgoing(store, 0, "", 10_000, 1 << 24).frame
 
     with opened(folder, b"") as (_, writer):
         writer.execute(orders(range(1)))

@@ -261,7 +261,6 @@ def conflicted_ids(store: DocumentStore, after: str, count: int) -> list[str]: .
 # ---- item_frames
 
 EMPTY_FRAME: bytes
-LATEST_FRAME_VERSION: int
 
 @final
 class Outgoing:
@@ -275,8 +274,8 @@ class Outgoing:
     vector: str
 
 def outgoing(
-    store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", plain: bool = False,
-    until_ticks: int = 0, until_etag: int = 0, frame_version: int = 3, buckets: bytes | None = None,
+    store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "",
+    until_ticks: int = 0, until_etag: int = 0, buckets: bytes | None = None,
 ) -> Outgoing: ...  # fmt: skip
 def add_frame(
     batch: Batch, frame: bytes | bytearray | memoryview, vector: str = "", is_agreed: bool = False

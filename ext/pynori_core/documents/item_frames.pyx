@@ -5,10 +5,11 @@ a byte string with whole user transactions in etag order; item_frames.pxd gives 
 snapshot and omits what the receiver already has. If a transaction does not fit, it is removed again and begins the next
 frame. `add_frame` validates every field of a received frame and appends its items to a batch.
 
-A *plain* receiver runs a version of Pynori that knows no extensions. An *interim* version is a document version that a
-later transaction has replaced; it is sent from its revision. A *boundary* is a time series segment without a body,
-which announces that a segment of that name follows in a later frame. A *content version* (tables.pxd) travels in the
-name field of a document.
+An *interim* version is a document version that a later transaction has replaced; it is sent from its revision. A
+*boundary* is a time series segment without a body, which announces that a segment of that name follows in a later
+frame. A *content version* (tables.pxd) travels in the name field of a document.
+
+A frame has the lowest version that can hold its items. The logs of strong databases store frames, so all are read.
 """
 
 cimport cython
@@ -28,7 +29,6 @@ from pynori_core.trees cimport SET_ALL, IndexEntry, RowScan, scan_next, scan_sta
 
 cdef const char* MAGIC = "PIF"
 cdef enum:
-    PLAIN_FRAME_ITEMS_MAX = 131072     # a receiver without extensions takes no more
     SENT_BYTES_MAX = 133169152         # 127 MB: with its message, within CHANNEL_FRAME_SIZE_BYTES_MAX
     INTERIM_BYTES_MAX = 66060288       # 63 MB: a larger version does not fit a frame beside its revision
 
@@ -55,8 +55,6 @@ cdef struct Sender:                    # one call of `outgoing`
     uint64_t last_etag                 # up to which everything is in the frame or skipped
     bint ended
     bint is_agreed                     # the frame is for a strong database's members, which share index output
-    bint plain                         # the receiver knows no extensions
-    uint8_t version_max                # of the frames that the receiver reads
     uint8_t version                    # that this frame needs
     # Where the user transaction began that is being written; what does not fit goes back to it.
     uint64_t user_txn
@@ -118,12 +116,7 @@ cdef int send_item(Sender* sender, const Item* item, const VectorEntry* vector, 
 cdef int send_version(Sender* sender, Item item, uint32_t flags, const VectorEntry* vector, int count) noexcept nogil:
     cdef Builder* builder = NULL
     cdef int code = OK
-    flags |= item.header.flags & (ITEM_FLAGS_VERSION if sender.plain else ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS)
-    flags |= item.header.flags & ITEM_FROM_INDEX
-    if sender.plain and item.body_size == 0:
-        flags &= ~<uint32_t>ITEM_ARCHIVED  # of a deletion: that it is an expiry. A plain receiver would refuse it
-    if sender.version_max < FRAME_VERSION_CONTENT:
-        item.name_size = 0
+    flags |= item.header.flags & (ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_FROM_INDEX)
     if item.header.flags & ITEM_FLAGS_LISTS and item.body_size:
         builder = builder_borrow()
         if builder == NULL:
@@ -200,9 +193,6 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
         return True
     if sender.buckets != NULL and is_for_another_shard(sender, item):
         return True
-    if sender.plain and item.header.kind == ITEM_REVISION and item.header.flags & (
-            ITEM_CONFLICTED | ITEM_RESOLVED | ITEM_DELETE_REVISION):
-        return True                    # these come about unasked, and must not stop a link during an upgrade
     if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:
         return travels == TRAVELS_NEVER
     # A tombstone is sent anyway, so that a vector that counts its row proves that it has arrived (`follows_tombstone`).
@@ -242,7 +232,7 @@ cdef inline bint may_have_interim(const Item* item) noexcept nogil:
 
 
 cdef inline bint may_have_boundary(const Sender* sender, const Item* item) noexcept nogil:
-    return item.header.kind == ITEM_SEGMENT and sender.until_ticks and sender.version_max >= FRAME_VERSION_CONTENT
+    return item.header.kind == ITEM_SEGMENT and sender.until_ticks != 0
 
 
 cdef bint has_room(const Sender* sender, const Item* item) noexcept nogil:
@@ -251,7 +241,7 @@ cdef bint has_room(const Sender* sender, const Item* item) noexcept nogil:
     Revisions and deletions of extensions can make a transaction arbitrarily large. Such a transaction is split."""
     cdef uint64_t copies = 1 + (may_have_interim(item) or may_have_boundary(sender, item))
     return sender.items == 0 or (
-        sender.items + copies <= (PLAIN_FRAME_ITEMS_MAX if sender.plain else <uint64_t>FRAME_ITEMS_MAX)
+        sender.items + copies <= <uint64_t>FRAME_ITEMS_MAX
         and sender.output.size + copies * item.body_size <= SENT_BYTES_MAX)
 
 
@@ -274,17 +264,6 @@ cdef void send_undo_txn(Sender* sender) noexcept nogil:
     sender.items = sender.begin_items
     sender.skipped = sender.begin_skipped
     sender.last_etag = sender.begin_etag
-
-
-cdef int send_stop_plain(Sender* sender) noexcept nogil:
-    """End the frame before the first transaction that a plain receiver cannot read. Fail if nothing precedes it."""
-    send_undo_txn(sender)
-    sender.version = FRAME_VERSION
-    if sender.last_etag > sender.since:
-        return OK
-    error_set(&sender.snapshot.txn.error, E_VERSION, b"the receiver's version of Pynori has no revisions, attachments, "
-              b"counters and time series; replication to it resumes when it is upgraded")
-    return E_VERSION
 
 
 cdef int send_items(Sender* sender) noexcept nogil:
@@ -317,8 +296,6 @@ cdef int send_items(Sender* sender) noexcept nogil:
             return OK
         else:
             code = item_read_body(&sender.snapshot.txn, &item) or send_item(sender, &item, vector, count)
-            if sender.plain and sender.version != FRAME_VERSION:
-                return send_stop_plain(sender)
             if send_overflows(sender):
                 send_undo_txn(sender)
                 return OK
@@ -372,7 +349,6 @@ cdef int frame_of_changes(const DocumentTables* tables, uint64_t since, Output* 
     sender.is_agreed = True
     sender.since = since
     sender.version = FRAME_VERSION
-    sender.version_max = FRAME_VERSION_CONTENT
     sender.items_max = FRAME_ITEMS_MAX
     sender.bytes_max = FRAME_BYTES_MAX
     cdef int code = send(&sender, vector, &vector_count)
@@ -419,18 +395,16 @@ cdef class Outgoing:
 
 
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
-             str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0,
-             uint8_t frame_version=FRAME_VERSION_CONTENT, bytes buckets=None):
+             str own not None="", uint64_t until_ticks=0, uint64_t until_etag=0, bytes buckets=None):
     """Return a frame of the items after the etag `since`, without those that the change vector `skip` covers.
 
     The frame holds whole user transactions: the first one, and more within `items_max` items and `bytes_max` bytes. The
     next call continues from `last_etag`. If `ended` is set, nothing followed, and `vector` is the database's vector
     then.
     own: the counters of cluster-wide transactions from which on the receiver applies those transactions itself.
-    plain: the receiver knows no extensions. Otherwise `frame_version` is the latest format that it reads.
     until_ticks: unless 0, the frame ends before the first transaction after `until_etag` with a later change, and may
     be empty. buckets: the receiver's buckets, if it is a shard.
-    Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
+    Blocks without the GIL. Raises: InvalidArgument, CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -450,10 +424,8 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         error_set(&error, E_INVALID, b"the receiver's change vector is invalid")
         raise_error(&error)
     sender.since = since
-    sender.plain = plain
     sender.buckets = bucket_bits(buckets)
     sender.version = FRAME_VERSION
-    sender.version_max = FRAME_VERSION if plain else frame_version
     sender.until_ticks = until_ticks
     sender.until_etag = until_etag
     sender.items_max = min64(items_max, FRAME_ITEMS_MAX)
@@ -620,7 +592,6 @@ cdef bytes empty_frame():
     return PyBytes_FromStringAndSize(<const char*>&header, sizeof(FrameHeader))
 
 
-LATEST_FRAME_VERSION = <int>FRAME_VERSION_CONTENT
 EMPTY_FRAME = empty_frame()            # of no items: for a vector or a position alone
 
 

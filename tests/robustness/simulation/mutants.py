@@ -132,7 +132,9 @@ MUTANTS = {
         "pynori.cluster.consensus.vote_guard", "        if heartbeat.commit <= applied or", "        if True or",
     ),
     "a change of extensions is a change of the content": one(
-        "pynori.replication.outgoing", "until=self._delay.bounds(),", "until=self._delay.bounds(), frame_version=2,"
+        "pynori.replication.outgoing", "            outgoing.frame,\n",
+        "            __import__('tests.core.stripped_frames').core.stripped_frames\n"
+        "            .without_content_versions(outgoing.frame),\n",
     ),
     "a wrong clock is believed": one(
         "pynori.parts.runner", "if task.needs_clock else", "if False else"
