@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from pynori.cli.columns import size
 from pynori.cli.nodes import name_of, names_of
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.time.clock import SystemClock
 
@@ -97,7 +97,7 @@ def _disk_space(evidence: Evidence) -> Result:
     def check(node: Json) -> Result:
         if (disk := node["Disk"]) is None:
             return MISSING, "runs in memory"
-        text = f"{size(disk['FreeBytes'])} of {size(disk['SizeBytes'])} free"
+        text = f"{format_size(disk['FreeBytes'])} of {format_size(disk['SizeBytes'])} free"
         return (MISSING, f"{text}, which raises the disk alert") if disk["IsShort"] else (DONE, text)
 
     return evidence.of_each_node(check)
@@ -207,7 +207,7 @@ def _growth(evidence: Evidence) -> Result:
         if hourly <= 0:
             return DONE, "free space is not shrinking"
         hours = disk["FreeBytes"] / hourly
-        return _status(hours >= FULL_HOURS_MIN), f"{size(hourly)} more per hour, full in {hours:,.0f} hours"
+        return _status(hours >= FULL_HOURS_MIN), f"{format_size(hourly)} more per hour, full in {hours:,.0f} hours"
 
     watched = _collected(DISK, evidence) if evidence.prometheus is None else _alerted(DISK, evidence)
     return _both(watched, evidence.of_each_node(check))

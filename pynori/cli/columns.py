@@ -47,13 +47,6 @@ def figure(value: Cell) -> str:
     return "-" if value is None else f"{value:,}" if isinstance(value, int) else value
 
 
-def size(size_bytes: float) -> str:
-    for unit, factor in (("TB", 2**40), ("GB", 2**30), ("MB", 2**20)):
-        if size_bytes >= factor:
-            return f"{size_bytes / factor:.1f} {unit}"
-    return f"{size_bytes / 1_024:.0f} KB"
-
-
 def utc(timestamp: str) -> str:
     """A timestamp of the wire, to the second."""
     return f"{parse_timestamp(timestamp):%Y-%m-%d %H:%M:%S} UTC"

@@ -18,6 +18,7 @@ from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.reporting.sizes import format_size
 from pynori.runtime.scheduling import threads
 
 COUNT = click.IntRange(1, limits.DATABASE_SHARDS_MAX)
@@ -228,14 +229,14 @@ def _reshard(
 
 def _show_plan(plan: dict[str, Any]) -> None:
     shards = [
-        [_ranges(shard["Buckets"]), columns.size(shard["SizeInBytes"]), names_of(shard["Members"])]
+        [_ranges(shard["Buckets"]), format_size(shard["SizeInBytes"]), names_of(shard["Members"])]
         for shard in plan["Shards"]
     ]
     nodes = [
         [
             name_of(node["NodeTag"]),
-            columns.size(node["NeededBytes"]),
-            "unknown" if node["SpareBytes"] is None else columns.size(node["SpareBytes"]),
+            format_size(node["NeededBytes"]),
+            "unknown" if node["SpareBytes"] is None else format_size(node["SpareBytes"]),
         ]
         for node in plan["Nodes"]
     ]
@@ -275,6 +276,6 @@ def _row(shard: dict[str, Any]) -> list[columns.Cell]:
         "unavailable" if shard["Error"] and shard["State"] != "Retired" else to_lower(shard["State"]),
         _ranges(shard["Buckets"]),
         shard["DocumentCount"],
-        None if shard["SizeInBytes"] is None else columns.size(shard["SizeInBytes"]),
+        None if shard["SizeInBytes"] is None else format_size(shard["SizeInBytes"]),
         ", ".join(nodes) + "".join(moves),
     ]

@@ -48,7 +48,7 @@ def test_a_conversion_does_not_fill_the_disk_that_the_database_has_outgrown(own_
     wait_until(lambda: db.load("things/0"), ignore=(Refused,))
 
     code, output = command(node, "shard", "divide", db.name, 6, "--node", "A")
-    assert code and "6 instances need about" in output and "room on node A for 0 MB" in output
+    assert code and "6 instances need about" in output and "room on node A for 0 KB" in output
     code, output = command(node, "shard", "divide", db.name, 6, "--dry-run")
     assert code == 0 and ["A", "0", "KB", "0", "KB"] in [line.split() for line in output.splitlines()]
     with pytest.raises(Refused, match="is not sharded"):
@@ -144,5 +144,5 @@ def test_shards_are_packed_by_size_when_even_numbers_do_not_fit():
 
     shards = [NewShard(size * MIB, 1) for size in (30, 90)]
     assert Room({"A": 100 * MIB, "B": 40 * MIB}).place(shards, first_in_the_alphabet) == [["B"], ["A"]]
-    with pytest.raises(OperationFailed, match=r"about 120 MB, and the largest 90 MB.*node A for 80 MB"):
+    with pytest.raises(OperationFailed, match=r"about 120\.0 MB, and the largest 90\.0 MB.*node A for 80\.0 MB"):
         Room({"A": 80 * MIB, "B": 80 * MIB}).place(shards, first_in_the_alphabet)

@@ -20,6 +20,7 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Buckets, Shard
 from pynori.errors import OperationFailed, PynoriError
 from pynori.limits import MIB
+from pynori.runtime.reporting.sizes import format_size
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.tenants.size import pages_bytes
@@ -105,17 +106,13 @@ class Room:
         total_bytes = sum(shard.size_bytes * shard.copy_count for shard in shards)
         largest_bytes = max(shard.size_bytes for shard in shards)
         nodes = ", ".join(
-            f"node {tag} for {megabytes(spare)}" for tag, spare in self.spare_bytes.items() if spare is not None
+            f"node {tag} for {format_size(spare)}" for tag, spare in self.spare_bytes.items() if spare is not None
         )
         return (
             f"the new shards do not fit. Their {sum(shard.copy_count for shard in shards)} instances need about "
-            f"{megabytes(total_bytes)}, and the largest {megabytes(largest_bytes)}. There is room on {nodes}. "
+            f"{format_size(total_bytes)}, and the largest {format_size(largest_bytes)}. There is room on {nodes}. "
             "Add a node, free disk space, or choose other nodes or smaller shards."
         )
-
-
-def megabytes(size_bytes: int) -> str:
-    return f"{size_bytes / MIB:,.0f} MB"
 
 
 # ---------------------------------------------------------------- the space of the nodes
