@@ -95,6 +95,8 @@ def test_a_dump(run, open_api) -> None:
             cut = await api.json("POST", f"{DB}/smuggler/preview", dump[: len(dump) * 3 // 4])
             assert not cut["IsWholeFile"] and "truncated" in cut["Error"]
             assert "not a RavenDB dump" in (await api.json("POST", f"{DB}/smuggler/preview", b"a,b\n", 400))["Message"]
+            as_table = await api.call("POST", f"{DB}/import?collection=Rows&dry-run=true", dump)
+            assert (as_table.status, as_table.fields["pynori-error"]) == (400, "file_is_dump")  # The Studio reads it.
 
     run(main())
 
