@@ -70,7 +70,7 @@ def _may_purge(directory: Path) -> bool:
     from pynori.embed.purging import belongs_to_server
 
     resolved = resolve(directory)
-    with closing(DocumentStore.open(str(resolved), "A", key=key_of(resolved))) as store:
+    with closing(DocumentStore.open(str(resolved), "A", key=key_of(resolved), upgrade=False)) as store:
         return not belongs_to_server(store, (directory, resolved))
 
 

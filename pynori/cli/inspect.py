@@ -74,5 +74,5 @@ def space(directory: str) -> Iterable[str]:
 
     from pynori.documents.space import SpaceReport
 
-    with closing(DocumentStore.open(directory, "A", key=key_of(Path(directory)))) as store:
+    with closing(DocumentStore.open(directory, "A", key=key_of(Path(directory)), upgrade=False)) as store:
         return SpaceReport.of(store, Path(directory), collections=True).lines()

@@ -44,6 +44,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "doctor": ("doctor", "Measure this machine, and say what to expect and to change."),
     "checklist": ("checklist", "Check a running cluster against the production checklist."),
     "drill": ("drill", "Start local nodes, inject faults under load, and check the results."),
+    "upgrade": ("upgrade", "Bring a data directory or a folder to this version's formats, or say what that takes."),
     "check": ("check", "Verify the files of a closed database."),
     "compact": ("compact", "Reclaim the free space in the files of a closed database."),
     "salvage": ("salvage", "Recover the documents of a database that does not open."),

@@ -161,7 +161,9 @@ class HeldOperations:
         indexes, parts = self._held.loaded_queries().indexes, self._held.parts()
 
         async def read() -> dict[str, Any]:
-            return statistics.full(indexes.find(name), parts.database) | statistics.errors(indexes.find(name))
+            index = indexes.find(name)
+            state = statistics.full(index, parts.database) | statistics.errors(index)
+            return state | {"Failure": index.failure or index.batch_failure}
 
         return parts.on_loop(read)
 

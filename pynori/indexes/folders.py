@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 from pynori_core.base import CorruptError
-from pynori_core.index import IndexStore
+from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
@@ -105,15 +105,7 @@ class IndexFolders:
         store = IndexStore.open(str(path), key=self._key, read_only=self.is_read_only)
         try:
             with store.read() as snapshot:
-                stored = snapshot.meta(OWNER_KEY)
-            if stored is None:
-                raise CorruptError(f"the index in {real_path(path)} has no owner record")
-            try:
-                return store, msgspec.json.decode(stored, type=Owner)
-            except msgspec.DecodeError as error:
-                raise CorruptError(
-                    f"the owner record of the index in {real_path(path)} cannot be read: {error}"
-                ) from None
+                return store, read_owner(snapshot, path)
         except BaseException:
             store.close()
             raise
@@ -181,6 +173,17 @@ def folder_name(name: str, content: dict[str, Any]) -> str:
     data = to_lower(name).encode() + b"\0" + msgspec.json.encode(content, order="sorted")
     shown = re.sub(r"[^A-Za-z0-9_-]+", "_", name)[:NAME_SHOWN_MAX].strip("_")
     return f"{shown or 'index'}-{blake2b(data, digest_size=8).hexdigest()}"
+
+
+def read_owner(snapshot: IndexSnapshot, path: Path) -> Owner:
+    """Return the owner of the index in the folder `path`. Raises CorruptError."""
+    stored = snapshot.meta(OWNER_KEY)
+    if stored is None:
+        raise CorruptError(f"the index in {real_path(path)} has no owner record")
+    try:
+        return msgspec.json.decode(stored, type=Owner)
+    except msgspec.DecodeError as error:
+        raise CorruptError(f"the owner record of the index in {real_path(path)} cannot be read: {error}") from None
 
 
 def _write_owner(store: IndexStore, owner: Owner) -> None:

@@ -337,6 +337,23 @@ class Store:
         self._env.close()
 
 
+def read_tables(env: Env) -> tuple[str, Tables]:
+    """Return the node's tag, or "" if it has none, and the small tables of a state that may be open read-only."""
+    tables: Tables = {table: {} for table in SMALL_TABLES}
+    node = None
+    generation = 0
+    with env.read() as txn:
+        with contextlib.suppress(NotFound):  # `Store.load` has yet to create the tree.
+            state = txn.tree(_STATE_TREE)
+            node = state.get(_NODE_KEY)
+            generation = _number(state.get(_GENERATION_KEY))
+        for table, values in tables.items():
+            with contextlib.suppress(NotFound):
+                for key, value in txn.tree(_tree_name(table, generation)).items():
+                    values[bytes(key).decode("utf-8")] = msgspec.json.decode(bytes(value))
+        return "" if node is None else msgspec.json.decode(bytes(node))["tag"], tables
+
+
 def _environment(directory: Path, key: Key | None) -> Env:
     opener = Env.open if filesystem.exists(directory) else Env.create
     return opener(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES, key=key)

@@ -36,13 +36,13 @@ def missing(what: str) -> NoReturn:
     pytest.skip(text)
 
 
-def build_shim(folder: Path) -> Path:
-    """Compile fault_shim.c, which injects disk and memory faults through LD_PRELOAD, and return the library's path."""
-    target = folder / "fault_shim.so"
+def build_shim(folder: Path, source: Path = SHIM_SOURCE) -> Path:
+    """Compile a library for LD_PRELOAD, and return its path. The default one injects disk and memory faults."""
+    target = folder / f"{source.stem}.so"
     compiler = shutil.which("gcc") or shutil.which("cc")
     if sys.platform != "linux" or compiler is None:
         missing("a C compiler and glibc, for the preloaded shim")
-    command = [compiler, "-O1", "-shared", "-fPIC", "-o", str(target), str(SHIM_SOURCE), "-ldl"]
+    command = [compiler, "-O1", "-shared", "-fPIC", "-o", str(target), str(source), "-ldl"]
     built = subprocess.run(command, capture_output=True, text=True)
     if built.returncode:
         missing(f"the shim does not compile: {built.stderr[:300]}")
