@@ -72,7 +72,7 @@ def test_tasks_start_only_when_the_original_is_gone(tmp_path: Path) -> None:
 
 
 def test_an_original_that_cannot_be_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As with a backup of version 0.1.0, only a backup into a folder that the original has not used starts."""
+    """As with a backup that names no URLs, only a backup into a folder that the original has not used starts."""
     monkeypatch.setattr(source, "Origin", lambda *_: None)
 
     async def steps(cluster: Cluster) -> None:
@@ -133,7 +133,7 @@ def test_a_backup_without_a_majority_is_in_doubt(tmp_path: Path, monkeypatch: py
         await until(lambda: not node.state.driver.is_cut_off)
         await back_up(node, id, is_full=False)
         assert chains(folder) == ["Afi", "Afi"] and restore_points(Folder(folder))[0].doubt is None
-        read = backup_chains.read_summary  # the files of version 0.1.0 say nothing, but their chain has a mark
+        read = backup_chains.read_summary  # files without `doubt` say nothing, but their chain has a mark
         monkeypatch.setattr(backup_chains, "read_summary", lambda *it: msgspec.structs.replace(read(*it), doubt=None))
         assert [bool(each.doubt) for each in restore_points(Folder(folder))] == [True, True, False, False]
 

@@ -40,7 +40,7 @@ def loaded_at(target):
 
 
 def without_minor_version(target):
-    """Leaves the state as release 0.2.0 writes it."""
+    """Leaves the state in version 1.0 of its format."""
     state = {name: value for name, value in target.state().items() if name not in ("History", "MinorVersion")}
     for collection in state["Collections"].values():
         del collection["Fingerprints"]
@@ -318,7 +318,7 @@ def test_an_enum_that_only_a_script_reads_causes_a_load_only_when_it_is_renamed(
     target.define(root("t", "id s"))
     first = loaded_at(target)
     collections = target.state()["Collections"]
-    assert "ScriptColumns" not in collections["T"]["Fingerprints"][0]  # so it is what release 0.4.0 stores
+    assert "ScriptColumns" not in collections["T"]["Fingerprints"][0]  # so it is a state of version 1.1
 
     for table in (scripted, root("t", "id s"), scripted):
         target.define(table, on_change="keep")

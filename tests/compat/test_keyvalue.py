@@ -11,8 +11,8 @@ from pynori.errors import InvalidArgument
 from pynori.keyvalue.commands import Condition, Transaction, Write
 from pynori.keyvalue.exports import items_of
 from pynori.keyvalue.parts import namespace_items_of
-from pynori.keyvalue.replicas import FORMAT
 from pynori.keyvalue.tokens import Tokens
+from pynori.upgrade.keyvalue import FORMAT
 from tests.compat.make_keyvalue import HERE
 from tests.keyvalue.simulation import Simulation
 from tests.keyvalue.test_files import Alone, call

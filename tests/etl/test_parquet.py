@@ -190,7 +190,7 @@ def test_declared_columns_are_in_every_file(db, tmp_path):
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_task_keeps_the_format_of_the_golden_files(db, tmp_path, monkeypatch, version):
-    """Those of version 1 are from the release 0.2.0."""
+    """Those of version 1 were written before there was a second one."""
 
     def describe(folder):
         names = {re.sub(r"\d{12}-[0-9a-f]{16}", "*", str(path.relative_to(folder))): path for path in files(folder)}

@@ -1,7 +1,7 @@
 """A server with low limits, whose merges of groups a test watches and steers through the files of a folder.
 
 The folder is its first argument. `parts` gets a byte for each merged part. While `fail` exists, merges fail before
-their commit. While `old` exists, shard 1 ignores positions, as version 0.3.0 does.
+their commit.
 """
 
 import runpy
@@ -22,7 +22,6 @@ CHANGES_MAX = 100
 def observe(folder):
     replace = GroupMerge.replace
     finish = GroupMerge.finish
-    serve = partial_results.serve
 
     def count_and_replace(merge, id, part):
         with (folder / "parts").open("ab") as parts:
@@ -34,14 +33,8 @@ def observe(folder):
             raise OperationFailed("a planted failure")
         return finish(merge)
 
-    def serve_as_old_or_new(server, opened, plan, question, values):
-        if (folder / "old").exists() and opened.name.endswith("$1"):
-            question.positions = None
-        return serve(server, opened, plan, question, values)
-
     GroupMerge.replace = count_and_replace
     GroupMerge.finish = fail_or_finish
-    partial_results.serve = serve_as_old_or_new
     partial_results.BATCH_SIZE_BYTES = 2_000
     limits.SHARD_MERGE_ROWS_MAX = ROWS_MAX
     limits.SHARD_MERGE_SIZE_BYTES_MAX = SIZE_BYTES_MAX

@@ -77,8 +77,6 @@ def test_random_changes_give_the_unsharded_groups(pair, cluster, controls):
     change_and_compare()
     pair.sharded.ask("RESET", "/indexes", name="Sums")
     change_and_compare()
-    with existing(controls / "old"):
-        change_and_compare()
     cluster.nodes[1].kill()
     cluster.nodes[1].start()
     wait_until(lambda: pair.sharded.query(BY_COMPANY), ignore=(Refused,))

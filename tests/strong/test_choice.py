@@ -6,7 +6,6 @@ from tests.sharding.databases import Refused, running_cluster
 from tests.strong.clusters import STRONG
 
 SETTING = "Replication.Consistency"
-# A server that tells the others the level of version 0.3.0.
 
 
 def record_of(database):

@@ -22,11 +22,10 @@ from pynori.backup import names
 from pynori.backup.destinations import Destination
 from pynori.backup.files import FileWriter, Piece, PieceReader, mark_of, unpack
 from pynori.errors import Corrupt, StorageFailed, WrongKey
-from pynori.keyvalue.parts import OF_NAMESPACES
 from pynori.security.keys import Key
 
 SUFFIX: Final = ".pynori-kv-snapshot"
-FORMAT: Final = 2  # the latest. A file without namespaces has format 1
+FORMAT: Final = 2
 ALL: Final = "all"
 _NAME: Final = re.compile(rf"[-0-9]+\.(all|shard-[0-9]+)(?:\.(task-[-0-9a-f]+))?{re.escape(SUFFIX)}")
 _PART: Final = struct.Struct("<II")  # shard, try
@@ -90,7 +89,6 @@ class Writer:
         self._open = ExitStack()
         self._file: FileWriter | None = None
         self.size_bytes = 0
-        self.format = 1  # that its parts need
 
     def begin(self) -> None:
         file = self._open.enter_context(self._destination.write(self._name))
@@ -103,8 +101,6 @@ class Writer:
 
     def add(self, shard: int, attempt: int, part: bytes) -> None:
         assert self._file is not None
-        if part.startswith(OF_NAMESPACES):
-            self.format = FORMAT
         self._file.add(Piece.ROWS, _PART.pack(shard, attempt) + part)
 
     def finish(self, summary: Summary) -> None:
@@ -134,7 +130,7 @@ class Reader:
             self.summary = msgspec.json.decode(self._file.summary_text, type=Summary)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise Corrupt(f"{self.address} is not a snapshot of the key-value service") from None
-        if self.summary.shards_format not in (1, FORMAT):
+        if self.summary.shards_format not in range(1, FORMAT + 1):
             raise StorageFailed(
                 f"{self.address} has format {self.summary.shards_format}; this version of Pynori reads up to {FORMAT}"
             )

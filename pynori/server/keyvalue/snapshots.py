@@ -35,7 +35,7 @@ from pynori.security.keys import Key
 from pynori.server.keyvalue import snapshot_files
 from pynori.server.keyvalue.hosting import Hosting, Surroundings
 from pynori.server.keyvalue.reports import members_of
-from pynori.server.keyvalue.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
+from pynori.server.keyvalue.snapshot_files import ALL, FORMAT, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.keyvalue.transfers import check_shard
 from pynori.server.keyvalue.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
@@ -157,7 +157,7 @@ class Snapshots:
                     progress(len(tries), len(shards))
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
-                    is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
+                    is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=FORMAT,
                     highest_term=max((reach.term for reach in reached.values()), default=0),
                     positions={number: reach.position for number, reach in reached.items()},
                 )  # fmt: skip

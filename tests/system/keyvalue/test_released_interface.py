@@ -1,4 +1,4 @@
-"""Methods of the key-value service that version 0.2.0 had keep their form."""
+"""The released methods of the key-value service keep their form."""
 
 from tests.system.keyvalue.in_process import run
 
