@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Generic, TypeVar
 
+import msgspec
+
 from pynori.runtime.files.bound_folder import with_real_paths
-from pynori.runtime.reporting import log
 
 Subject = TypeVar("Subject")
 
 
-@dataclass(frozen=True, slots=True)
-class Work:
+class Work(msgspec.Struct, frozen=True):
     """What a step has to do for some files."""
 
     summary: str  # in the imperative, such as "rebuild the index 'Orders'"
     room_bytes: int = 0  # an estimate of the free space that it needs beside those files
 
 
-@dataclass(frozen=True, slots=True)
-class Step(Generic[Subject]):
+class Step(msgspec.Struct, Generic[Subject], frozen=True):
     """One change of stored files. Its subject is what their owner has just opened, such as a database's store."""
 
     name: str  # Scripts read it in the output of `pynori upgrade --json`, so it never changes.
@@ -40,6 +38,8 @@ def pending_steps(steps: Iterable[Step[Subject]], subject: Subject) -> Iterator[
 def run_steps(steps: Iterable[Step[Subject]], subject: Subject, place: Path | str) -> None:
     """Run the steps that have work to do, in order. Blocks. `place` names the files in the log."""
     for step, work in pending_steps(steps, subject):
+        from pynori.runtime.reporting import log  # Opening a folder that needs no step does without it.
+
         log.info("upgrade", f"{with_real_paths(place)}: {work.summary}", step=step.name)
         step.run(subject)
         log.info("upgrade", f"{with_real_paths(place)}: done", step=step.name)

@@ -10,6 +10,7 @@ from tests.backup.test_commands import run
 from tests.compat.make_installations import (
     DOCUMENTS,
     ENCRYPTED_DOCUMENTS,
+    HERE,
     QUERIES,
     RELEASES,
     ask,
@@ -23,6 +24,7 @@ from tests.upgrade.opening import (
     assert_folder_is_whole,
     assert_has_documents,
     assert_includes,
+    checked,
     server_options,
     truth_of,
     unpack,
@@ -76,6 +78,19 @@ def test_a_backup_or_a_dump(tmp_path: Path, release: str, source: str) -> None:
     assert [found[query] for query in QUERIES] == [truth[query] for query in QUERIES]
     for target in found.keys() - set(QUERIES):
         assert_includes(found[target], _without_versions(truth[target]), target)
+
+
+def test_a_snapshot_with_the_files_of_old_indexes(tmp_path: Path) -> None:
+    """It was made of that release's golden database, by `pynori backup --snapshot`."""
+    truth = truth_of(unpack("0.2.0", tmp_path))
+    snapshot = HERE.with_name("snapshots") / "0.2.0"
+    run("restore", snapshot, tmp_path / "restored", "--allow-partial")
+    assert {step["name"] for step in checked(tmp_path / "restored")["steps"]} == {"index"}
+    assert_folder_is_whole(tmp_path / "restored", "0.2.0", truth)
+    with LaunchedServer(*server_options(tmp_path / "new", "0.1.0"), cwd=ROOT) as server:
+        run("restore", snapshot, f"{server.url}/Shop")
+        found = observe(server.url, "0.1.0")
+    assert [found[query] for query in QUERIES] == [truth[query] for query in QUERIES]
 
 
 def _without_versions(response: object) -> object:
