@@ -23,7 +23,6 @@ from pynori.documents.counters import Counter
 from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
 from pynori.documents.names import find_named
-from pynori.documents.revisions import history, ticks_of
 from pynori.documents.series.commands import bounds_of, is_incremental
 from pynori.documents.series.times import time_of
 from pynori.dumps import legacy
@@ -87,7 +86,6 @@ class ClashSearch:
             **dict.fromkeys(("Docs", "Results"), self._check_document),
             **dict.fromkeys(("Tombstones", "DocsDeletions"), self._check_tombstone),
             **dict.fromkeys(("CompareExchange", "CmpXchg", "CompareExchangeTombstones"), self._check_value),
-            "RevisionDocuments": self._note_revision,
             "Conflicts": self._check_version,
             "CounterGroups": self._check_counters,
             "Counters": self._check_share,
@@ -182,17 +180,6 @@ class ClashSearch:
         self.imported_count += has_same_time
         if has_same_time and not self._options.replaces:
             self._imported_ids.add(id_digest(metadata.id))
-
-    def _note_revision(self, text: bytes) -> None:
-        """Note the id of a deleted document, if the database has the dump's revision of that deletion."""
-        if not self._has_documents or b"DeleteRevision" not in text:
-            return
-        metadata = metadata_of(text)
-        if metadata.has_flag("DeleteRevision") and 0 < len(metadata.id.encode()) <= limits.ID_SIZE_BYTES_MAX:
-            with snapshot_with(self._database, metadata.id) as snapshot:
-                newest = next(history(snapshot, metadata.id), None)
-            if newest is not None and ticks_of(newest) == metadata.ticks:
-                self._imported_ids.add(id_digest(metadata.id))
 
     def _was_deleted(self, id: str) -> bool:
         """Return whether an id without a document has a tombstone."""
@@ -293,7 +280,9 @@ class ClashSearch:
             if self._database.neighbours is None:
                 if (id := own_example(self._database, removal, self._imported_ids)) is not None:
                     self._add(REMOVALS, f"{removal.name}, for '{id}'")
-            elif self._on_loop(partial(count_documents, self._database)) > self.imported_count:
+                continue
+            exempt_count = self.imported_count if removal.kind is None else 0
+            if self._on_loop(partial(count_documents, self._database)) > exempt_count:
                 self._add(REMOVALS, removal.name)
 
     def _check_subscription(self, text: bytes) -> None:

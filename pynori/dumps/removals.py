@@ -1,7 +1,8 @@
 """Finds the database's own data from which a new rule in a dump's record would remove something.
 
-Such rules are expiration, the retention of time series, and limits on revisions. Data is the database's *own* unless it
-belongs to a document that came from this dump.
+Such rules are expiration, the retention of time series, and limits on revisions. A document is the database's *own*
+unless it came from this dump. Time series and revisions always are, since they can grow while their document stays the
+same.
 """
 
 from __future__ import annotations
@@ -87,13 +88,15 @@ def _limits_entries(rule: Configuration | None) -> bool:
 
 
 def own_example(database: Database, removal: Removal, imported_ids: Container[int]) -> str | None:
-    """Return the id of a document with own data that a rule governs, or None. `imported_ids` has `id_digest`s.
+    """Return the id of a document with own data that a rule governs, or None.
 
-    It reads only this instance, so it cannot answer for a sharded database.
+    `imported_ids` has the `id_digest`s of the documents that came from the dump. It reads only this instance,
+    so it cannot answer for a sharded database.
     """
     with closing(database.snapshot()) as snapshot:
         for row in _documents_of(database) if removal.kind is None else heads_of(snapshot, removal.kind):
-            if not row.deleted and id_digest(row.id) not in imported_ids and removal.governs(snapshot, row):
+            is_imported = removal.kind is None and id_digest(row.id) in imported_ids
+            if not row.deleted and not is_imported and removal.governs(snapshot, row):
                 return row.id
     return None
 

@@ -104,7 +104,7 @@ REMOVING = {
 
 @pytest.mark.parametrize("field", REMOVING)
 def test_a_new_rule_does_not_remove_the_own_data_of_a_database(run, new, field: str) -> None:
-    """It is accepted beside data that it does not govern, and for data of the dump."""
+    """It is accepted beside data that it does not govern. Expiration is also accepted for documents of the dump."""
     governed, unaffected, staged = new(), new(), new()
     for db in (governed, unaffected):
         put(db, "Ds/1", 1)
@@ -121,14 +121,18 @@ def test_a_new_rule_does_not_remove_the_own_data_of_a_database(run, new, field: 
     run(f"import rule.ravendbdump --database {governed.name} --replace")
     run(f"export --database {governed.name} -o all.ravendbdump")
     run(f"import all.ravendbdump --database {staged.name} --only Documents,RevisionDocuments,TimeSeries")
-    run(f"import all.ravendbdump --database {staged.name}")
-    assert all(db.record()[field] for db in (governed, unaffected, staged))
+    later = {"Timestamp": "2020-01-02T00:00:00Z", "Values": [2]}  # It leaves the document as it is.
+    staged.call("POST", "timeseries?docId=Cs/1", json={"Name": "x", "Appends": [later]})
+    run(f"import all.ravendbdump --database {staged.name}", 0 if field == "Expiration" else 6)
+    assert bool(staged.record().get(field)) == (field == "Expiration")
+    assert all(db.record()[field] for db in (governed, unaffected))
 
 
-def test_the_revisions_of_a_document_that_the_dump_has_deleted_are_not_own_data(run, new, moment: str) -> None:
+def test_a_limit_on_revisions_that_are_imported_already_needs_a_choice(run, new, moment: str) -> None:
     staged = new()
     run(f"import s.ravendbdump --database {staged.name} --only Documents,RevisionDocuments")
-    run(f"import s.ravendbdump --database {staged.name}")
+    assert "--replace" in run(f"import s.ravendbdump --database {staged.name}", 6).output
+    run(f"import s.ravendbdump --database {staged.name} --replace")
     assert staged.record()["Revisions"] and len(staged.revisions("Bs/deleted")) == 3
 
 
