@@ -107,8 +107,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         timeout: Seconds to wait for an index, another process or a node. Default: 60. Maximum: 600.
         allow_stale: Return query results without waiting for the index to catch up. Default: `False`.
         allow_partial: Let queries, counts and scans leave out documents that are in conflict, or that a static index
-            has failed to index, and open the folder of one shard. Default: `False`, which raises
-            `IncompleteResult`.
+            has failed to index. Default: `False`, which raises `IncompleteResult`.
         scan_first: Scan for the first two runs of a query, and only then build an automatic index. Default: `True`.
         embed: A function that turns a list of strings into vectors, for semantic search.
         join: Share the folder with other processes. With `False`, a second opener is refused. Default: `True`.

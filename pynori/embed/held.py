@@ -147,9 +147,7 @@ class Held(Backend):
         """Open the files of a folder, which stays the caller's. `arguments` are for the constructor of a subclass."""
         own_folder = folder.copy()
         try:
-            store = open_store(
-                own_folder.path, create, options.database_key, options.read_only, allow_partial=options.allow_partial
-            )
+            store = open_store(own_folder.path, create, options.database_key, options.read_only)
             return cls(store, own_folder, options, *arguments)
         except BaseException:
             own_folder.close()

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import msgspec
 from pynori_core import base
 from pynori_core.base import Busy, EngineError
 from pynori_core.documents import DocumentSnapshot, DocumentStore
@@ -80,9 +79,7 @@ def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
     return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None, key=key)
 
 
-def open_store(
-    directory: Path, create: bool, key: Key | None = None, read_only: bool = False, *, allow_partial: bool = False
-) -> DocumentStore:
+def open_store(directory: Path, create: bool, key: Key | None = None, read_only: bool = False) -> DocumentStore:
     """Open the database in a folder. If the folder is missing or empty and `create` is set, create one.
 
     Raises DatabaseInUse, DatabaseDoesNotExist, IncompleteResult, InvalidArgument, WrongKey or StorageFailed.
@@ -100,7 +97,7 @@ def open_store(
                 store = open_upgraded(directory, NODE_TAG, key=key)
             with ExitStack() as opened:
                 opened.callback(store.close)
-                _keep_to_shard(store, location, allow_partial)
+                _refuse_shard(store, location)
                 _warn_of_strong_member(store, location)
                 opened.pop_all()
             return store
@@ -150,17 +147,12 @@ def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
         )
 
 
-def _keep_to_shard(store: DocumentStore, directory: Path, allow_partial: bool) -> None:
-    """Refuse the folder of one shard. With `allow_partial`, make the ids of other shards errors, as its server does."""
+def _refuse_shard(store: DocumentStore, directory: Path) -> None:
+    """Raise IncompleteResult for the folder of one shard, whose documents would pass for the whole database."""
     with DocumentSnapshot(store) as snapshot:
-        note = snapshot.extension(Kind.NOTE, *BUCKETS_NOTE)
-    if note is None:
-        return
-    if not allow_partial:
+        is_shard = snapshot.extension(Kind.NOTE, *BUCKETS_NOTE) is not None
+    if is_shard:
         raise IncompleteResult(
             f"'{directory}' is one shard of a sharded database, and has only a part of its documents. Use the database "
-            "through its server, rescue this part with `pynori salvage`, or open it with allow_partial=True."
+            "through its server, or rescue this part with `pynori salvage`."
         )
-    from pynori.cluster.model import sharding
-
-    store.hold_only(sharding.bitmap(sharding.union([msgspec.json.decode(note.body)])))

@@ -1,11 +1,14 @@
 """The folders of shards, when they outlive their database or are opened by a program."""
 
+import json
 import shutil
 
 import pytest
+from click.testing import CliRunner
 
 import pynori
-from pynori.errors import IncompleteResult, WrongShard
+from pynori.cli.main import Verbs
+from pynori.errors import IncompleteResult
 from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
@@ -54,7 +57,7 @@ def test_batches_are_whole_in_the_folders_that_are_kept_under_load(cluster):
     delete(db, hard=True)
 
 
-def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
+def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster, tmp_path):
     db = cluster.create(3)
     own, foreign = db.id_in(0), db.id_in(1)
     db.store({own: {"Kept": True}, foreign: {}})
@@ -66,12 +69,10 @@ def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
 
     with pytest.raises(IncompleteResult, match="only a part of its documents"):
         pynori.open(folder_of(cluster, db, 0))
-    with pynori.open(folder_of(cluster, db, 0), allow_partial=True) as folder:
-        assert folder.get(own)["Kept"]
-        with pytest.raises(WrongShard):
-            folder.get(foreign)
-        with pytest.raises(WrongShard):
-            folder.put(foreign, {})
+    rescued = tmp_path / "rescued.jsonl"
+    result = CliRunner().invoke(Verbs(), ["salvage", str(folder_of(cluster, db, 0)), "--out", str(rescued)])
+    assert result.exit_code == 0, result.output
+    assert [json.loads(line)["@metadata"]["@id"] for line in rescued.read_text().splitlines()] == [own]
 
 
 def test_the_incomplete_copies_of_a_conversion_are_not_kept(cluster):
