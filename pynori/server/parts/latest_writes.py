@@ -25,7 +25,7 @@ _POLL_S = 0.005  # Replication usually takes about this long.
 async def wait_for_latest_writes(state: ClusterState, name: str, local: Callable[[], Side]) -> None:
     """Return when the instance `local` has all that the other members had at the call, except those that are down.
 
-    Raises Unavailable if that takes longer than COMPARISON_CATCH_UP_MS.
+    Raises Unavailable if one of them does not respond, or if that takes longer than COMPARISON_CATCH_UP_MS.
     """
     if not state.records.has(name) or is_strong(state.records.shared(name)):
         return
@@ -39,14 +39,14 @@ async def wait_for_latest_writes(state: ClusterState, name: str, local: Callable
     loop = asyncio.get_running_loop()
     deadline = loop.time() + limits.COMPARISON_CATCH_UP_MS / 1_000
     for tag, goal in zip(others, goals, strict=True):
-        while goal is not None and not _includes(await local().standing(), goal):
+        while not _includes(await local().standing(), goal):
             if loop.time() >= deadline:
                 raise Unavailable(f"node {state.node_tag} has not yet received all writes of node {tag}")
             await asyncio.sleep(_POLL_S)
 
 
-async def _ask_standing(state: ClusterState, name: str, tag: str) -> Standing | None:
-    """Return how far the instance on another node has come, or None if it does not respond."""
+async def _ask_standing(state: ClusterState, name: str, tag: str) -> Standing:
+    """Return how far the instance on another node has come. Raises Unavailable."""
     url = state.node_urls("")[tag]
     try:
         async with (
@@ -54,8 +54,8 @@ async def _ask_standing(state: ClusterState, name: str, tag: str) -> Standing | 
             remote_side(url, name, group_id(state.records.shared(name)), state.tls) as side,
         ):
             return await side.standing()
-    except (PynoriError, TimeoutError):
-        return None
+    except (PynoriError, TimeoutError) as error:
+        raise Unavailable(f"node {tag} does not tell which writes it has") from error
 
 
 def _includes(standing: Standing, goal: Standing) -> bool:
