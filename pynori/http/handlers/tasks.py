@@ -132,8 +132,11 @@ async def put(request: Request) -> Response:
     if not isinstance(definition, dict):
         raise InvalidArgument(f"the body must contain '{kind.body_field}', the definition of a task")
     if request.server.state.records.is_encrypted(request.database_name):
-        if request.is_from_ravendb_client:  # RavenDB lets an encrypted database feed any other one.
-            definition[UNENCRYPTED] = True
+        if request.is_from_ravendb_client and UNENCRYPTED not in definition:
+            # RavenDB lets an encrypted database feed any other one. An update keeps what the task had.
+            tasks = kind.definitions(record_of(request))
+            earlier = next((task for task in tasks if task.id == definition.get("TaskId")), None)
+            definition[UNENCRYPTED] = earlier is None or bool(earlier.stored.get(UNENCRYPTED))
         elif definition.get(UNENCRYPTED):
             request.require(Permission.OPERATOR, "replication from an encrypted database to an unencrypted one")
     return await define(request, kind, named(kind, definition))
