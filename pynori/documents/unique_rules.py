@@ -40,7 +40,7 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
 
     @property
     def is_plain(self) -> bool:
-        """Whether version 0.3.0 knows rules of this kind."""
+        """Whether it is case-sensitive and has no nested field. Stored names of such rules have a simpler form."""
         return not self.ignores_case and all(len(path) == 1 for path in self.paths)
 
     @property

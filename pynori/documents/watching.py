@@ -88,12 +88,11 @@ def changes_after(
         items, read_etag = with_departures(
             snapshot, first_etag, batch, [collection] if collection else [], limits.WATCH_ITEMS_STEP
         )
-        names_rows = checks_history and not skips  # Version 0.3.0 overlooks `skips` beside another field.
-        end_field = _row_field(_row_at(snapshot, min(read_etag, last_etag))) if names_rows else ""
+        end_field = _row_field(_row_at(snapshot, min(read_etag, last_etag))) if checks_history else ""
         for item in items:
             if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
                 next_position = f"{database.id}|{item.etag}|{suffix}"
-                if names_rows:
+                if checks_history:
                     next_position += _row_field(_row_at(snapshot, item.etag) if isinstance(item, Departure) else item)
                 kind = "delete" if isinstance(item, Departure) else KINDS[item.kind]
                 stored = snapshot.get(item.id) if kind == "put" else None

@@ -90,7 +90,7 @@ class IncomingLink:
             await asyncio.wait({self._task})
 
     def _opened(self) -> None:
-        """Tell the sender what this receiver supports and where to continue, and start applying batches."""
+        """Tell the sender what it need not send and where to continue, and start applying batches."""
         try:
             self.position = start_position(self._database, self.hello)
         except PynoriError as error:  # the database has closed since the channel was agreed on

@@ -75,7 +75,7 @@ NULLABLE = (
 RESTORING_ON = "RestoringOnNode"
 RESTORED_AT = "RestoredAtIndex"
 OWN_ID_TAGS = "HasOwnIdTags"  # True after a restore. Generated ids then do not end with the tags of the nodes.
-# The first release stored `Encrypted` and made plain files. So only a record with this field has encrypted ones.
+# A stored record may have `Encrypted` and plain files. So only a record with this field has encrypted ones.
 ENCRYPTED_FILES = "HasEncryptedFiles"
 _LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Names that some file systems give to devices; a folder of that name could not be moved there.

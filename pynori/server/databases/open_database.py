@@ -196,7 +196,7 @@ class OpenDatabase:
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()
-        client = record["Client"] if isinstance(record["Client"], dict) else None  # the first release stored any value
+        client = record["Client"] if isinstance(record["Client"], dict) else None  # a stored one may be any value
         self.database.id_separator = self._state.client_configuration.id_separator(client)
         if record.get(OWN_ID_TAGS) and not self.database.is_restored:
             self.database.mark_restored()

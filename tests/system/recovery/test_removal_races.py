@@ -206,13 +206,14 @@ def test_a_node_that_is_removed_during_a_request_reports_no_success(tmp_path, mo
     async def steps(cluster):
         a, b, _ = await cluster.of(3)
         nodes = b.server.nodes
+        change_membership = nodes._change
 
-        async def remove_b_meanwhile(guard):
+        async def remove_b_meanwhile(*arguments):
             await command(a, "cluster", "remove", "B")
             await until(lambda: b.state.is_passive)
-            return guard
+            await change_membership(*arguments)
 
-        monkeypatch.setattr(nodes, "_if_supported", remove_b_meanwhile)
+        monkeypatch.setattr(nodes, "_change", remove_b_meanwhile)
         with pytest.raises(OutcomeNotKnown, match="removed from its cluster"):
             await (nodes.remove("C") if request_kind == "remove" else nodes.set_role("C", topology.WATCHER))
         with pytest.raises(OutcomeNotKnown):
