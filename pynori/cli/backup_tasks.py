@@ -39,6 +39,8 @@ subcommands = click.Group()
 class WithSubcommands(click.Command):
     """A command whose first argument may be one of the subcommands here."""
 
+    group = subcommands
+
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:

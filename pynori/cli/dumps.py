@@ -20,7 +20,7 @@ from pynori.cli.named_database import ending_on_errors, is_served_encrypted, req
 from pynori.cli.server import server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
-from pynori.dumps.options import DumpOptions, types_of
+from pynori.dumps.options import DEFAULT_TYPES, DumpOptions, types_of
 from pynori.dumps.result import KINDS
 from pynori.errors import InvalidArgument
 from pynori.importer.rows import BrokenFile
@@ -35,6 +35,7 @@ from pynori.security.keys import Key, key_in
 if TYPE_CHECKING:
     from pynori.embed.dumps import OpenFolder
 
+_DATA_OF_NO_COLLECTION = {"CompareExchange", "Subscriptions"}
 DUMP_ONLY = ("only", "script", "dump_key_file")
 _OPTIONS = (
     click.option(
@@ -136,6 +137,8 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
     try:
         if given.get("only"):
             options["OperateOnTypes"] = ",".join(sorted(types_of(given["only"])))
+        elif collection:
+            options["OperateOnTypes"] = ",".join(sorted(DEFAULT_TYPES - _DATA_OF_NO_COLLECTION))
         if given.get("script"):
             script = given["script"].read_bytes()
             options["TransformScript"] = script.decode(evident_encoding(script) or "utf-8").lstrip("\ufeff")

@@ -15,6 +15,7 @@ import click
 
 from pynori import __version__
 from pynori.cli import exit_codes
+from pynori.cli.repeated_options import refuse_repeated_options
 
 # subcommand -> (module of pynori.cli, line of help), in the order of the help text
 VERBS: dict[str, tuple[str, str]] = {
@@ -77,7 +78,10 @@ class Verbs(click.Group):
             near = difflib.get_close_matches(args[0], VERBS, 1)
             hint = f" Did you mean '{near[0]}'?" if near else " See: pynori --help"
             raise click.UsageError(f"unknown subcommand '{args[0]}'.{hint}")
-        return super().resolve_command(ctx, args)
+        name, command, words = super().resolve_command(ctx, args)
+        if command is not None and name != "serve":  # Of two settings the later one counts, as launchers expect.
+            refuse_repeated_options(command, words, ctx)
+        return name, command, words
 
     def invoke(self, ctx: click.Context) -> None:
         """Run a subcommand. If it has succeeded with data that may be incomplete, say so and exit with 8."""

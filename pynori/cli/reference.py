@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import click
 
 from pynori.cli import exit_codes
-from pynori.cli.backup_tasks import WithSubcommands, subcommands
 from pynori.cli.main import VERBS, cli
+from pynori.cli.repeated_options import subcommands_of
 from pynori.cli.terminal import show
 from pynori.runtime.net.address import SERVER
 
@@ -45,8 +45,8 @@ def page() -> str:
 
 
 def _children(command: click.Command) -> dict[str, click.Command]:
-    group = subcommands if isinstance(command, WithSubcommands) else command
-    if not isinstance(group, click.Group):
+    group = subcommands_of(command)
+    if group is None:
         return {}
     context = click.Context(group)
     return {name: child for name in group.list_commands(context) if (child := group.get_command(context, name))}

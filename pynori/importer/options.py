@@ -159,8 +159,10 @@ def parse_options(texts_of: Callable[[Option], Sequence[str]]) -> ImportOptions:
                 values.append(option.parse(text))
             except ValueError as error:
                 raise ValueError(f"--{option.name} cannot be {text!r}: {error}") from None
+        if len(values) > 1 and not option.is_repeatable:
+            raise ValueError(f"--{option.name} takes one value, but was given {len(values)} times")
         if values:
-            fields[option.field] = tuple(values) if option.is_repeatable else values[-1]
+            fields[option.field] = tuple(values) if option.is_repeatable else values[0]
     options = ImportOptions(**fields)
     if options.new_ids and (options.id_field is not None or options.collection is None):
         raise ValueError("--new-ids requires --collection and cannot be used with --id-field")

@@ -1,5 +1,6 @@
 """A command that is given a wrong name, or is repeated, deletes and replaces nothing."""
 
+import gzip
 from pathlib import Path
 
 import pytest
@@ -168,3 +169,34 @@ def test_a_conflict_does_not_hinder_the_check_of_a_name(tmp_path: Path) -> None:
     unpack_folder(tmp_path, HERE / "7" / "database.tar.xz")  # The document both/1 is in conflict.
     run("compression", "enable", tmp_path, "Orders")
     run("compression", "enable", tmp_path, "Ordres", code=exit_codes.NOT_FOUND)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "export --database DB --collection Orders --collection Users -o out",
+        "export --database DB --format dump --only Documents --only=Indexes -o out",
+        "import - --database DB --collection Rows --id-field a --id-field b",
+        "backup schedule DB out --name a --name b",
+        "database create other --replication-factor 1 --replication-factor 2",
+    ],
+)
+def test_an_option_with_one_value_is_not_given_twice(url: str, tmp_path: Path, line: str) -> None:
+    assert "was given 2 times" in run(*line.replace("DB", tmp_path.name).split(), code=2).stderr
+    assert not list(Path().iterdir())
+
+
+@pytest.mark.parametrize(("method", "route"), [("GET", "export"), ("POST", "import")])
+def test_a_request_does_not_name_two_collections(url: str, server_url: str, method: str, route: str) -> None:
+    path = f"/databases/{url.rpartition('/')[2]}/{route}?collection=Orders&collection=Users"
+    with HttpClient(server_url) as client, pytest.raises(RequestFailed, match="was given 2 times"):
+        client.request(method, path, b"id,name\n1,Ada\n" if method == "POST" else None)
+
+
+def test_the_dump_of_a_collection_has_no_compare_exchange_values(url: str, server_url: str, tmp_path: Path) -> None:
+    with HttpClient(server_url) as client:
+        client.call("PUT", f"/databases/{tmp_path.name}/cmpxchg?key=emails/ada&index=0", {"Object": "users/1"})
+    for options, has_value in ([], False), (["--only", "Documents,CompareExchange"], True):
+        run("export", "--database", tmp_path.name, "--collection", "Orders", "--gzip", "-o", "o.ravendbdump", *options)
+        dump = gzip.decompress(Path("o.ravendbdump").read_bytes())
+        assert b"Orders" in dump and (b"emails/ada" in dump) == has_value

@@ -157,7 +157,11 @@ def test_another_database_in_between(shop: Shop) -> None:
     """It gets all rows, and the first database is not forgotten."""
     shop.write(*range(8))
     shop.interrupt()
-    assert "another database" in shop.run("--database", "other", "--create")
+    first_database = shop.where
+    shop.where = [*first_database]
+    shop.where[shop.where.index("--database") + 1] = "other"
+    assert "another database" in shop.run("--create")
+    shop.where = first_database
     assert shop.client.get_json("/databases/other/collections/stats")["Collections"]["Rows"] == 8
     shop.run()
     assert shop.numbers() == list(range(8))

@@ -51,6 +51,8 @@ def get(request: Request) -> StreamResponse:
 
 def collection_of(request: Request) -> str:
     """Return the collection that an export asks for in lower case, or an empty string for all."""
+    if (count := len(request.texts("collection"))) > 1:
+        raise InvalidArgument(f"'collection' takes one value, but was given {count} times")
     collection = lower(request.text("collection"))
     if len(collection.encode()) > ID_SIZE_BYTES_MAX:
         raise InvalidArgument(f"a collection name must have at most {ID_SIZE_BYTES_MAX} bytes")
