@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 
 from pynori import limits
+from pynori.documents.export.csv_cells import is_marked
 from pynori.importer.decoding import decoded
 from pynori.importer.objects.envelopes import (
     COUCHDB,
@@ -233,10 +234,26 @@ class CsvReader(TableReader):
     def __init__(self, source: Source, options: ImportOptions, encoding: str, sample: str) -> None:
         super().__init__(source, options, encoding)
         dialect, heading, self._first_line = guess_dialect(sample, options)
+        # An export ends each line with CR LF, also the last one.
+        self._is_export = is_marked(heading.cells) and sample.partition("\n")[0].endswith("\r")
         self._begin(dialect, heading)
 
     def _records(self, last: bool) -> Iterator[Record]:
-        return read_records(self._text(last), self.table.dialect, self._first_line)
+        text = _with_whole_last_line(self._text(last)) if self._is_export else self._text(last)
+        return read_records(text, self.table.dialect, self._first_line)
+
+
+def _with_whole_last_line(pieces: Iterator[str]) -> Iterator[str]:
+    """Pass on the text of an export, and raise BrokenFile if it ends within a line."""
+    last_piece = ""
+    for piece in pieces:
+        last_piece = piece or last_piece
+        yield piece
+    if not last_piece.endswith("\n"):
+        raise BrokenFile(
+            "the export ends in the middle of a line, so it was cut short. Export it again. If the file is whole, add "
+            "a line break at its end."
+        )
 
 
 class WorkbookReader(TableReader):

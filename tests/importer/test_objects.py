@@ -128,3 +128,10 @@ def test_nulls_ids_and_trailing_text() -> None:
     result = read('[{"id":1.10,"a":NaN,"b":"NaN"}]\nmore', nulls=("NaN",), id_field="id")
     assert (result.documents, result.ids) == ([{"id": 1.1, "a": None, "b": "NaN"}], ["rows/1.10"])
     assert list(result.rejected) == [2]
+
+
+@pytest.mark.parametrize("length", [1, 4, 8, 30])
+def test_an_export_that_is_cut_anywhere_in_a_line_is_refused(length: int) -> None:
+    line = '{"n":"one","@metadata":{"@collection":"Rows","@id":"rows/1","@change-vector":"A:1-x"}}\n'
+    with pytest.raises(BrokenFile, match="breaks off in line 2"):
+        read(line + line[:length], form="jsonl")

@@ -102,7 +102,6 @@ def test_a_first_row_that_is_like_the_others_gets_a_question(text: str) -> None:
         "Vorname,Post\nAda,ada@example.org\nBob,bob@example.org\n",
         "fruit,colour\nApple,Red\nLime,Green\n",
         "who\nold 1\nold 2\n",
-        "fruit,skin_colour\napple,red\nlime,green\n",
         "Name,Type\nAda,Type\nBob,Other\n",
         "Item,FY2024\nTea,FY2025\nMilk,FY2026\n",
     ],
@@ -116,6 +115,8 @@ def test_an_evident_header_of_strings_is_used(text: str) -> None:
     [
         "Ada,London\nBob,Paris\n",
         "Ada,London\n",
+        "alice,admin\nbob,user\n",
+        "fruit,skin_colour\napple,red\nlime,green\n",
         "Ada,Mexico City\nBob,Paris\n",
         "Ada,Customer\nBob,Supplier\n",
         "Ada,NA\nBob,41\n",
@@ -219,3 +220,10 @@ def test_workbooks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "IMPORT_WORKBOOK_SIZE_BYTES_MAX", 100)
     with pytest.raises(BrokenFile, match="IMPORT_WORKBOOK_SIZE_BYTES_MAX"):
         read(file.getvalue())
+
+
+def test_an_export_that_is_cut_within_its_last_cell_is_refused() -> None:
+    text = "@id,n,@metadata.@collection\r\nrows/1,1,Rows\r\nrows/2,2,Rows\r\n"
+    assert len(read(text).documents) == 2
+    with pytest.raises(BrokenFile, match="cut short"):
+        read(text[:-4])

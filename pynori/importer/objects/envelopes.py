@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 
 import msgspec
 
@@ -134,12 +135,26 @@ def stream_items(rows: Iterator[Row], *, allow_partial: bool) -> Iterator[Row]:
 
 
 def whole_rows(rows: Iterator[Row]) -> Iterator[Row]:
-    """Yield the rows. Raises BrokenFile if they end with a lone brace, as an interrupted `pynori export` does."""
-    row = None
-    for row in rows:
-        yield row
-    if row is not None and row.text.strip() == b"{":
-        raise BrokenFile(f"the export is incomplete: it breaks off at the beginning of line {row.line}")
+    """Yield the rows. Raises BrokenFile if they end as an interrupted `pynori export` does.
+
+    That leaves a lone brace in a file, and any part of a line in a pipe.
+    """
+    first = next(rows, None)
+    if first is None:
+        return
+    for last in chain([first], rows):
+        yield last
+    is_export = b'"@change-vector"' in first.text
+    if last.text.strip() == b"{" or (is_export and not _is_json(last.text)):
+        raise BrokenFile(f"the export is incomplete: it breaks off in line {last.line}")
+
+
+def _is_json(text: bytes) -> bool:
+    try:
+        msgspec.json.decode(text, type=msgspec.Raw)
+    except (msgspec.DecodeError, RecursionError):
+        return False
+    return True
 
 
 class _CouchRow(msgspec.Struct):

@@ -245,5 +245,9 @@ def _evidence_in_text(records: Sequence[Record]) -> set[str]:
     are_letters = all(re.fullmatch(r"[a-z]?(_[0-9])?", top) for top in tops)
     if has_likely_name or are_letters:
         return {"header"}
-    are_identifiers = all(top.isidentifier() and top[0].islower() for top in tops if top)
-    return evidence or ({"header"} if are_identifiers else set())
+    stands_out = _has_only_identifiers(tops) and not any(map(_has_only_identifiers, rows))
+    return evidence or ({"header"} if stands_out else set())
+
+
+def _has_only_identifiers(cells: Sequence[str]) -> bool:
+    return all(cell.isidentifier() and cell[0].islower() for cell in cells if cell)
