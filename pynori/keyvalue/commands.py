@@ -16,13 +16,13 @@ from pynori.keyvalue.messages import Number
 
 # The first byte of a command.
 PUT, DELETE, BEGIN_RESTORE, LOAD, FINISH_RESTORE, CANCEL_RESTORE = 1, 2, 3, 4, 5, 6
-EXTENDED = 7  # a `Command` in MessagePack follows. Only nodes that know format 2 can apply it
+EXTENDED = 7  # a `Command` in MessagePack follows
 # Operation, whether there is a condition, sizes of key and idempotency key, time to live. Both keys, the condition and
 # the value follow.
 CHANGE_HEAD = struct.Struct("<BBHHQ")
 CONDITION = struct.Struct("<QQ")
 RESTORE_HEAD = struct.Struct("<BQ")  # operation, and the index of the restore's first entry
-FORGET = b"\1"  # after the head of a restore's last entry: drop the idempotency keys too. It needs format 2
+FORGET = b"\1"  # after the head of a restore's last entry: drop the idempotency keys too
 
 # The first byte of an outcome.
 FOUND, MISSING, MISMATCH, NO_VERSION = 0, 1, 2, 3

@@ -1,4 +1,4 @@
-"""The calls for namespaces and for fair locks, on any node. Every node of the cluster must know format 2.
+"""The calls for namespaces and for fair locks, on any node.
 
 A namespace lives in the shard to which its name hashes, so each call goes to one Raft group. Names are those that
 `parse_namespace` returns. As in `keys.py`, each call takes a callback, which gets the result or an error exactly once.

@@ -14,7 +14,7 @@ COMMENTED = {"Name": "A", "Type": "JavaScriptMap", "Maps": ["map('A', a => ({ n:
 COMPUTED = {"Name": "B", "Type": "JavaScriptMap", "Maps": ["map('A', a => ({ n: noTracking['load'](a.b).n }))"]}
 
 
-def test_an_entry_without_corrections_is_decided_as_by_version_0_3() -> None:
+def test_an_entry_without_corrections_is_decided_by_a_search_of_the_text() -> None:
     assert index_refusals(COMMENTED, {})
     assert not index_refusals(COMPUTED, {})
 
@@ -33,7 +33,7 @@ def test_a_correction_holds_only_for_the_texts_that_it_was_made_for() -> None:
         "(noTracking => noTracking ? 0 : load(a.b).n)(a.c)",
     ],
 )
-def test_no_index_that_version_0_3_accepts_is_refused(value: str) -> None:
+def test_no_index_that_the_search_accepts_is_refused(value: str) -> None:
     definition = {**COMPUTED, "Maps": [f"map('A', a => ({{ n: {value} }}))"]}
     assert not index_refusals(definition, find_corrections([definition]))
 

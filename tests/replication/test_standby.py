@@ -72,18 +72,13 @@ def test_a_delayed_link_releases_tombstones_while_writes_go_on(tmp_path: Path, m
     run(tmp_path, steps)
 
 
-def test_the_first_status_waits_for_a_node_that_is_down(tmp_path: Path) -> None:
-    """It may be of the first release, which stops at a command that it does not know."""
-
+def test_the_first_status_needs_only_a_majority(tmp_path: Path) -> None:
     async def steps(cluster: Cluster) -> None:
         _, node, down = await cluster.of(3)
         for each in (down, node):
             await each.stop()
         await node.start()
         await until(lambda: not node.state.driver.is_cut_off, WAIT_S)
-        is_published = await publish_status(node.state, TaskKey("db", "", 0), {})
-        await down.start()
-        assert not is_published
         while not await publish_status(node.state, TaskKey("db", "", 0), {}):
             await asyncio.sleep(0.01)
 

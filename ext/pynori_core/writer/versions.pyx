@@ -188,7 +188,7 @@ cdef int version_order(Writer* writer, const Command* command, const Version* le
                           right_key, collection_key_of(writer, command, right, right_key))
     if order == 0 and left.flags != right.flags:
         return 1 if left.flags > right.flags else -1
-    # An instance of an older release passes a version on without its content version.
+    # A stored copy of a version may lack its content version.
     return order if order else key_order(left.name, left.name_size, right.name, right.name_size)
 
 
@@ -426,7 +426,7 @@ cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, 
     elif contents == VECTOR_CONFLICT:
         loser.lost = not is_hilo(command) and not winner.flags & ITEM_FROM_INDEX
     else:
-        # Its revision has to follow both. And an older release, which sees a conflict here, resolves it to a version
+        # Its revision has to follow both. And stored data may hold a resolution of this as a conflict, a version
         # with this vector and the latest time: of two such versions the later one stays.
         settled.last_modified = min64(latest + 1, TICKS_MAX)
         settled.overtakes = True
