@@ -246,3 +246,16 @@ def test_the_operator_of_a_cluster_is_told_to_stop_all_nodes() -> None:
     tables["cluster"]["topology"]["nodes"] |= {"B": {}, "C": {}}
     [advice] = advice_for_earlier_release(tables)
     assert "Stop all 3 nodes" in advice
+
+
+def test_tasks_that_send_or_store_data_in_the_clear_get_advice() -> None:
+    replication = {"ExternalReplications": [{"TaskId": 7, "Name": "far"}]}
+    [paused] = advice_for_earlier_release(tables_with(**replication))
+    assert "pauses until" in paused
+    _, stopped = advice_for_earlier_release(tables_with(**replication, Encrypted=True, HasEncryptedFiles=True))
+    assert "'far'" in stopped and "unless its target is encrypted" in stopped
+    backup = {"PeriodicBackups": [{"TaskId": 8, "Name": "nightly"}]}
+    assert not list(advice_for_earlier_release(tables_with(**backup)))
+    strings = {"db": {"ConnectionString": "postgresql://app:secret@db/shop"}}
+    [advice] = advice_for_earlier_release(tables_with(**backup, SqlConnectionStrings=strings))
+    assert "'nightly'" in advice and "--include-secrets" in advice

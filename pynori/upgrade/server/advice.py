@@ -76,6 +76,12 @@ def _advice_for_database(record: Record) -> Iterator[str]:
     database = record["DatabaseName"]
     if record.get("ExternalReplications") or record.get("SinkPullReplications") or record.get("HubPullReplications"):
         yield f"The replication of database '{database}' with other Pynori clusters pauses until those are upgraded."
+    for task in tasks_in_list(record.get("ExternalReplications")):
+        if records.is_encrypted(record) and not task.is_disabled and not task.stored.get(UNENCRYPTED):
+            yield (
+                f"The replication task '{task.name}' of the encrypted database '{database}' will stop unless its "
+                f"target is encrypted too. Encrypt that, or have an operator set {UNENCRYPTED} in the task."
+            )
     for task in tasks_in_list(record.get(backups.LIST_NAME)):
         encryption = task.stored.get("BackupEncryptionSettings")
         mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
