@@ -544,6 +544,7 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.recovery.only_voter.HighWater", _HighWater),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
+        mock.patch("pynori.upgrade.documents.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
         mock.patch("pynori.documents.database.Dispatcher", Dispatcher),
         mock.patch("pynori.server.server.DataDirectory", HeldDirectory),
