@@ -5,6 +5,9 @@ task has filled. A task *claims* a name before its first write to it, which succ
 there, and claims a column before it first fills it, which succeeds only while no row has a value in it. The record is
 stored before the write, and outlives a reset.
 
+In another document database, a claim only keeps the task from starting on an occupied collection. There the task owns
+single documents, which it knows by their marks (`targets/marks.py`).
+
 A task without the field owns everything that it writes to. RavenDB's clients create such tasks.
 """
 
@@ -18,7 +21,10 @@ from pynori.letters import to_lower
 
 Owned = Mapping[str, Sequence[str] | None]  # None stands for all columns
 EVERY_NAME: Final = "*"  # for a task that copies all collections, and may replace what they have at the target
-ANY_COLUMN: Final = "*"  # among the columns of a table: the task may also claim those that have values
+# Among the columns of a table: the task may also claim those that have values. For a collection: it may also replace
+# and delete documents that it has not written.
+ANY_COLUMN: Final = "*"
+MARK: Final = "Mark"  # the field of a definition from which the marks of the task's documents are made
 
 
 def unclaimed(owned: Owned | None, names: Iterable[str]) -> list[str]:
@@ -26,6 +32,14 @@ def unclaimed(owned: Owned | None, names: Iterable[str]) -> list[str]:
     if owned is None or EVERY_NAME in owned:
         return []
     return [name for name in dict.fromkeys(names) if to_lower(name) not in owned]
+
+
+def may_replace(owned: Owned | None, collection: str) -> bool:
+    """Return whether a task may replace and delete those documents of a collection that it has not written."""
+    if owned is None:
+        return True
+    rights = (owned.get(name, ()) for name in (to_lower(collection), EVERY_NAME))
+    return any(columns is None or ANY_COLUMN in columns for columns in rights)
 
 
 def merged(owned: Owned, claims: Owned) -> Owned:

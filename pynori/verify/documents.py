@@ -24,7 +24,8 @@ from pynori.etl.script import Entry
 from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
-from pynori.etl.targets.documents import DocumentTarget, Head
+from pynori.etl.targets.documents import DocumentTarget
+from pynori.etl.targets.marks import MARK_FIELD, Head, Marks
 from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
@@ -37,7 +38,9 @@ from pynori.verify.versions import find_newest
 Fields = dict[str, msgspec.Raw]
 
 _REQUEST_IDS: Final = 1_024  # how many ids are loaded in one request
-_MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries")  # are compared by other rules
+# These are compared by other rules.
+_MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries", MARK_FIELD)
+_FOREIGN: Final = "the task has not written the target's document. See --unknown, or `pynori etl update --replace`."
 
 
 class _Loaded(msgspec.Struct, rename="pascal"):
@@ -45,15 +48,17 @@ class _Loaded(msgspec.Struct, rename="pascal"):
 
 
 class _BareMetadata(msgspec.Struct, forbid_unknown_fields=True):
-    """Metadata that has only what every stored document has."""
+    """Metadata that has only what every stored document has, and perhaps the mark of a task."""
 
     collection: msgspec.Raw = msgspec.field(name="@collection")
     id: msgspec.Raw = msgspec.field(name="@id")
     change_vector: msgspec.Raw = msgspec.field(name="@change-vector")
     last_modified: msgspec.Raw = msgspec.field(name="@last-modified")
+    mark: msgspec.Raw = msgspec.field(name=MARK_FIELD, default=msgspec.Raw())
 
 
 _decode_bare = msgspec.json.Decoder(_BareMetadata).decode
+_decode_head = msgspec.json.Decoder(Head).decode
 
 
 @dataclass(slots=True)
@@ -103,6 +108,8 @@ class DocumentComparison(OutgoingComparison):
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
         self._loaded = {lower(name) for name in self.transform.loaded()}
+        self._marks = Marks(sides.setting)
+        self._takes_foreign = sides.options.unknown == "delete"
         self._has_extensions = False
         names = "|".join(re.escape(name) for name in self.transform.loaded())
         postfix = re.escape(self.transform.id_postfix.rstrip("/") + "/") if self.transform.id_postfix else ""
@@ -126,16 +133,28 @@ class DocumentComparison(OutgoingComparison):
                     elif not command.get("IdPrefixed"):
                         filtered[change.id] = change.collection
         findings_by_id: dict[str, list[Finding]] = defaultdict(list)
+        obstructed: set[str] = set()  # the owners whose copies would replace a foreign document
         for id, stored in self._load(list(copies), metadata_only=False):
             copy = copies[id]
             if stored is None:
                 findings_by_id[copy.owner].append(Finding(Kind.MISSING, f"document {id}"))
+            elif self._marks.are_used and self._marks.is_foreign(_decode_head(stored[METADATA])):
+                findings_by_id[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} (not written by the task)"))
+                obstructed.add(copy.owner)
             elif not _is_plainly_same(copy, stored) and (names := self._differing_names(copy, stored)):
                 findings_by_id[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
-        for id, collection in self._collections_of([id for id in filtered if id not in copies]).items():
-            if lower(collection) == lower(filtered[id]):
+        for id, head in self._heads_of([id for id in filtered if id not in copies]).items():
+            if lower(head.collection) == lower(filtered[id]):
+                is_unknown = self._marks.is_foreign(head)
+                if is_unknown and self._sides.options.unknown == "ignore":
+                    continue
                 findings_by_id[id].append(Finding(Kind.EXTRA, f"document {id}"))
-        return {id: combined(findings) for id, findings in findings_by_id.items()}
+                if is_unknown:
+                    obstructed.add(id)
+        return {
+            id: combined(findings)._replace(obstacle=_FOREIGN if id in obstructed and not self._takes_foreign else "")
+            for id, findings in findings_by_id.items()
+        }
 
     def stray_pages(self) -> Iterator[list[str]]:
         for heads in self._target.head_pages(""):
@@ -152,9 +171,10 @@ class DocumentComparison(OutgoingComparison):
             lower(put["Id"]) for owner_commands in commands.values() for put in owner_commands if put["Type"] == "PUT"
         }
         findings: Findings = {}
-        collections = self._collections_of([id for id in ids if lower(id) not in written])
+        heads = self._heads_of([id for id in ids if lower(id) not in written])
         with closing(self.database.wide_snapshot()) as snapshot:
-            for id, collection in collections.items():
+            for id, head in heads.items():
+                collection = head.collection
                 item = find_newest(self.database, snapshot, owners[id])
                 is_of_this_script = item is not None and self.source.has(item.collection)
                 if self.is_exempt(item):
@@ -167,13 +187,14 @@ class DocumentComparison(OutgoingComparison):
                     continue
                 if self._is_written(collection) and any(_deletes(command, id) for command in planned_commands):
                     obstacle = "" if is_of_this_script else self.other_claim(snapshot, _possible_owners(id))
-                    findings[id] = Finding(Kind.EXTRA, f"document {id}", obstacle, is_unknown=not is_of_this_script)
+                    is_unknown = not is_of_this_script or self._marks.is_foreign(head)
+                    findings[id] = Finding(Kind.EXTRA, f"document {id}", obstacle, is_unknown)
         return findings
 
     def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
         """Return a reason for each entry whose repair would delete a document that is not a finding.
 
-        The task deletes by id and by prefix, whatever collection a document is in.
+        The task deletes by id and by prefix all that is not foreign, whatever collection a document is in.
         """
         reasons: dict[str, str] = {}
         for entry in entries:
@@ -184,11 +205,21 @@ class DocumentComparison(OutgoingComparison):
                 reasons[entry[0].id] = f"the task would also delete the document {id}"
         return reasons
 
+    def surrendered(self, ids: Sequence[str], entries: Sequence[Entry]) -> frozenset[str]:
+        """With `--unknown delete`, give up the documents that have been reported: the findings and their copies."""
+        if not self._takes_foreign:
+            return frozenset()
+        keys = set(map(lower, ids))
+        with closing(self.database.wide_snapshot()) as snapshot:
+            reported = (entry for entry in entries if lower(entry[0].id) in keys)
+            commands = [command for entry in reported for command in self._deletions_and_puts(snapshot, entry)]
+        return frozenset(keys).union(lower(command["Id"]) for command in commands if command["Type"] == "PUT")
+
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
         document = snapshot.get(self.owner_of(snapshot, id))
         if document is not None and self.source.has(document.collection):
             return [document]
-        departures = (self._departure(snapshot, id, collection) for collection in self._collections_of([id]).values())
+        departures = (self._departure(snapshot, id, head.collection) for head in self._heads_of([id]).values())
         return [departure for departure in departures if departure is not None]
 
     def is_responsible(self, snapshot: DocumentSnapshot, id: str) -> bool:
@@ -218,11 +249,12 @@ class DocumentComparison(OutgoingComparison):
             if command["Type"] != "DELETE":
                 continue
             if not command.get("IdPrefixed"):
-                collections = self._collections_of([] if lower(change.id) in written else [change.id]).values()
-                yield from (change.id for collection in collections if lower(collection) != lower(change.collection))
+                named = self._heads_of([] if lower(change.id) in written else [change.id]).values()
+                deleted = (head for head in named if not self._marks.is_foreign(head))
+                yield from (change.id for head in deleted if lower(head.collection) != lower(change.collection))
                 continue
             for heads in self._target.head_pages(command["Id"]):
-                ids = [head.id for head in heads if lower(head.id) not in written]
+                ids = [head.id for head in heads if lower(head.id) not in written and not self._marks.is_foreign(head)]
                 with closing(self.database.wide_snapshot()) as snapshot:
                     ids = list(self._target.deleted_among(snapshot, command["Id"], ids))
                 findings = self.compare_strays(self.strays_among(ids)) if ids else {}
@@ -294,10 +326,10 @@ class DocumentComparison(OutgoingComparison):
             response = self._target.read({"metadataOnly": to_lower(str(metadata_only))}, part)
             yield from zip(part, msgspec.json.decode(response, type=_Loaded).results, strict=True)
 
-    def _collections_of(self, ids: Sequence[str]) -> dict[str, str]:
-        """Return the collection of each id that the target has."""
+    def _heads_of(self, ids: Sequence[str]) -> dict[str, Head]:
+        """Return the head of each id that the target has."""
         loaded = self._load([id for id in ids if is_possible_id(id)], metadata_only=True)
-        return {id: msgspec.json.decode(stored[METADATA], type=Head).collection for id, stored in loaded if stored}
+        return {id: _decode_head(stored[METADATA]) for id, stored in loaded if stored}
 
 
 def _is_plainly_same(copy: _Copy, stored: Fields) -> bool:

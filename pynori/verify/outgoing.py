@@ -39,8 +39,11 @@ class SendingTask(WatchedTask, Protocol):
     def position(self) -> Position:
         """Return up to where the target has the changes."""
 
-    def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
-        """Write the entries whose ids still have these etags, and return the refused ones. Raises: Unavailable."""
+    def resend(self, entries: list[Entry], etags: dict[str, int], surrendered: frozenset[str]) -> list[Failed]:
+        """Write the entries whose ids still have these etags, and return the refused ones. Raises: Unavailable.
+
+        surrendered: the lower-case ids of other writers' documents that the entries may replace and delete.
+        """
 
 
 class Sides(NamedTuple):
@@ -100,6 +103,10 @@ class OutgoingComparison(Comparison):
     def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
         """Return a reason, by id, for each entry that would delete something that is not a finding."""
         return {}
+
+    def surrendered(self, ids: Sequence[str], entries: Sequence[Entry]) -> frozenset[str]:
+        """Return the lower-case ids of other writers' documents that the repair of some findings may change."""
+        return frozenset()
 
     def strays_among(self, ids: Sequence[str]) -> list[str]:
         with closing(self.database.wide_snapshot()) as snapshot:
@@ -236,7 +243,8 @@ class OutgoingComparison(Comparison):
             withheld = {lower(id): reason for id, reason in self.unlisted_deletions(entries).items()}
             refusals |= {id: withheld[owner] for id, owner in owners.items() if owner in withheld}
             entries = [entry for entry in entries if lower(entry[0].id) not in withheld]
-            refusals |= {change.id: reason for change, _, reason, _ in self._sides.task.resend(entries, etags)}
+            refused = self._sides.task.resend(entries, etags, self.surrendered(part, entries))
+            refusals |= {change.id: reason for change, _, reason, _ in refused}
             start += len(part)
         return refusals
 

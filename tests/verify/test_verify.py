@@ -470,9 +470,9 @@ def test_a_repair_never_overwrites_a_newer_change(db, sqlite, monkeypatch):
     sqlite.execute("DELETE FROM t")
     resend = ScriptPipeline.resend
 
-    async def resend_late(self, entries, etags):
+    async def resend_late(self, entries, etags, surrendered):
         await asyncio.to_thread(lambda: (db.put("a/1", n=2), db.settle()))
-        return await resend(self, entries, etags)
+        return await resend(self, entries, etags, surrendered)
 
     monkeypatch.setattr(ScriptPipeline, "resend", resend_late)
     assert verify(db, "--repair")["Outcome"] == "Equal"
@@ -546,7 +546,7 @@ def test_a_copy_of_documents(db, new_db):
     db.put_text("orders/0", '{"price": 1.50, "n": 0, "@metadata": {"@collection": "Orders"}}')
     db.attach("orders/4", "a.txt", b"one")
     db.count("orders/5", "views", 1)
-    define_copy(db, copy, None)
+    define_copy(db, copy, None, replace=True)
     db.delete("orders/9")
     db.settle()
     copy.put("orders/0", n=0, price=1.5)
@@ -604,8 +604,8 @@ def test_a_repair_deletes_no_document_that_is_not_reported(db, new_db):
     copy = new_db()
     db.put("orders/1", lines=[1])
     db.put("quotes/1", "Quotes")
-    define_copy(db, copy, "loadToOrders({}); for (const n of this.lines) loadToLines({ n })", replace=True)
-    define_copy(db, copy, "loadToOrders({})", name="quotes", collections=["Quotes"], replace=True)
+    define_copy(db, copy, "loadToOrders({}); for (const n of this.lines) loadToLines({ n })", owns_all=True)
+    define_copy(db, copy, "loadToOrders({})", name="quotes", collections=["Quotes"], owns_all=True)
     db.settle()
     db.settle("quotes")
     copy.put("invoices/8", "Invoices")

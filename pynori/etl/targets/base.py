@@ -132,6 +132,8 @@ class Target(ABC):
         self.neighbours: Sequence[Neighbour] = ()  # is set for each batch
         # Set for each batch: the schema and name of the tables from which the documents of the script come.
         self.source_tables: Collection[tuple[str, str]] = ()
+        # Set for each batch: the lower-case ids of other writers' documents that a repair may replace and delete.
+        self.surrendered: frozenset[str] = frozenset()
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions

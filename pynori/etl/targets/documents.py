@@ -2,7 +2,8 @@
 
 `commands.py` turns each change into batch commands, and this module posts them over HTTP. Much of it makes sure that a
 deletion or a generated id does not harm a document that another source document, or another script, has put into the
-target. `pynori/etl/DESIGN.md` has those rules under "What a deletion may reach".
+target. `pynori/etl/DESIGN.md` has those rules under "What a deletion may reach". `marks.py` protects the documents
+of other writers.
 """
 
 from __future__ import annotations
@@ -10,8 +11,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
-from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
@@ -36,18 +36,21 @@ from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
+from pynori.etl.targets.marks import MARK_FIELD, Guard, Head, Marks
 from pynori.etl.targets.return_tasks import find_harmful_return_task, is_own_cluster
 from pynori.letters import to_lower
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.system.rand import SystemRand
+from pynori.text.filters import lower
 
 _NO_RESPONSE: Final = (RequestFailed, ServerNotReachable, msgspec.DecodeError, KeyError, TypeError)
 _COLLECTION_MISMATCH: Final = "DocumentCollectionMismatchException"
+_CHANGED_MEANWHILE: Final = "ConcurrencyException"
 _MISSING_DOCUMENT: Final = "DocumentDoesNotExistException"
 # Errors for which a document is to blame, whatever their status. RavenDB gives most of them 500.
 _FAULTS: Final = (
-    _MISSING_DOCUMENT, _COLLECTION_MISMATCH, "SchemaValidationException", "ArgumentException",
+    _MISSING_DOCUMENT, _COLLECTION_MISMATCH, _CHANGED_MEANWHILE, "SchemaValidationException", "ArgumentException",
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
 _NO_DOCUMENT: Final = "@no-document"
@@ -55,6 +58,8 @@ Shape = TypeVar("Shape")
 LISTED_IDS: Final = 1_024  # in one response
 # If so many documents fail with an unknown error and none is accepted, the target is taken to have an outage.
 DOUBTFUL_DOCUMENTS_MAX: Final = 8
+_RACES_MAX: Final = 3  # how often a request is tried while other writers change its documents
+_COMMAND_SIZE_BYTES: Final = 100  # about what the JSON of a command has beside its id and its objects
 
 
 class _ValueTaken(Blocked):
@@ -65,18 +70,21 @@ class _ValueTaken(Blocked):
         self.owner_id = owner_id
 
 
+class _LostRace(Blocked):
+    """A document of the target has changed since its head was read."""
+
+
 class _Committed(msgspec.Struct, rename="pascal"):
     """The response to a batch."""
 
     results: msgspec.Raw
 
 
-class Head(msgspec.Struct):
-    """What a listing shows of a document."""
+class _Pending(NamedTuple):
+    """A command that waits for its request, and the change from which it was made."""
 
-    id: str = msgspec.field(name="@id")
-    collection: str = msgspec.field(name="@collection", default="@empty")
-    change_vector: str | None = msgspec.field(name="@change-vector", default=None)
+    change: Change
+    command: Command
 
 
 class _ListedDocument(msgspec.Struct):
@@ -85,6 +93,17 @@ class _ListedDocument(msgspec.Struct):
 
 class _Listing(msgspec.Struct, rename="pascal"):
     results: list[_ListedDocument]
+
+
+class _InnerListing(msgspec.Struct, rename="pascal"):
+    status_code: int
+    result: msgspec.Raw
+
+
+class _Listings(msgspec.Struct, rename="pascal"):
+    """The response to a multi-get."""
+
+    results: list[_InnerListing]
 
 
 class _Statistics(msgspec.Struct, rename="pascal"):
@@ -99,12 +118,15 @@ class _Lookup(msgspec.Struct, rename="pascal"):
     results: list[_ListedDocument | None]
 
 
+_decode_listing = msgspec.json.Decoder(_Listing).decode
+
+
 class DocumentTarget(HalvingTarget):
     """Sends the commands of a script to another database's `/bulk_docs`.
 
     `write` gets the commands from `Commands`, passes them through `_commands_to_send`, which keeps them from harming
-    what other documents have loaded, and posts them with `_send`. A copy is a document of the target that has the id
-    and the collection of its original in the source.
+    what other documents have loaded, and hands them to `_send`, which keeps them from harming what others have written.
+    A copy is a document of the target that has the id and the collection of its original in the source.
     """
 
     needs_script = False
@@ -120,7 +142,6 @@ class DocumentTarget(HalvingTarget):
         self._copied_collections = {key_of(name) for name in setting.transform.loaded() if self._source.has(name)}
         self._client: HttpClient | None = None
         self._accepted: Sequence[Entry] = ()  # the last entry of this batch that has put a document
-        self._foreign_collections: list[str] | None = None  # of the target, once the present `write` has asked
 
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
@@ -273,28 +294,28 @@ class DocumentTarget(HalvingTarget):
 
         A request ends between two documents, unless one of them alone is too large for it.
         """
+        marks = Marks(self.setting)
+        refusals: list[Refused | None] = []
         with closing(self.setting.database.wide_snapshot()) as snapshot:
-            encoded, uploads, size_bytes = list[bytes](), list[Command](), 0
-            foreign_keys = cache(partial(self._foreign_keys, entries))
-            self._foreign_collections = None
+            pending: list[_Pending] = []
+            size_bytes = 0
             for entry in entries:
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
-                    self._send(snapshot, encoded, uploads, entries)
+                    refusals.append(self._send(snapshot, marks, pending, entries))
+                    pending = []
                     size_bytes = 0
                 for command in self._commands_to_send(snapshot, entry):
-                    if (
-                        command["Type"] == "DELETE"
-                        and command["Id"] == entry[0].id
-                        and key_of(command["Id"]) in foreign_keys()
-                    ):
-                        continue
-                    if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(encoded) == limits.BATCH_COMMANDS_MAX // 2:
-                        self._send(snapshot, encoded, uploads, entries)
+                    if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(pending) == limits.BATCH_COMMANDS_MAX // 2:
+                        refusals.append(self._send(snapshot, marks, pending, entries))
+                        pending = []
                         size_bytes = 0
-                    encoded.append(encode({name: value for name, value in command.items() if name != "content"}))
-                    uploads += [command] if "content" in command else []
-                    size_bytes += len(encoded[-1])
-            self._send(snapshot, encoded, uploads, entries)
+                    if marks.are_used and command["Type"] == "PUT":
+                        command["Document"][METADATA][MARK_FIELD] = marks.of(command["Id"])
+                    size_bytes += _encode_objects(command)
+                    pending.append(_Pending(entry[0], command))
+            refusals.append(self._send(snapshot, marks, pending, entries))
+        for refusal in filter(None, refusals):
+            raise refusal
         if isinstance(entries[-1][0], StoredDocument) and (entries[-1][1] or not self.setting.transform.loaded()):
             self._accepted = entries[-1:]
 
@@ -313,8 +334,8 @@ class DocumentTarget(HalvingTarget):
         return self._loaded_among(snapshot, prefix, ids) if self._reads_below(snapshot, prefix) else ids
 
     def head_pages(self, prefix: str, page_size: int = LISTED_IDS) -> Iterator[list[Head]]:
-        """Yield the id and the collection of each document of the target with this prefix. Raises: Unavailable."""
-        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": page_size}
+        """Yield the head of each document of the target with this prefix. Raises: Unavailable."""
+        query = _listing_query(prefix, page_size)
         while True:
             jobs.check()
             heads = [listed.metadata for listed in self._read(_Listing, "/docs", query).results]
@@ -339,18 +360,39 @@ class DocumentTarget(HalvingTarget):
             return msgspec.json.decode(response, type=shape)
         except _NO_RESPONSE as error:
             reason = str(error).partition("\n")[0]
+            if isinstance(error, RequestFailed) and error.wire_name.endswith("DocumentConflictException"):
+                raise Blocked(reason) from None
             raise Unavailable(f"cannot read from {self.address(self.setting.string)}: {reason}") from None
 
-    def _foreign_keys(self, entries: Sequence[Entry]) -> set[bytes]:
-        """Return the keys of those ids of the entries that the target has in a collection which is not the task's."""
-        owned = self.setting.read_owned()
-        if owned is None:
-            return set()
-        ids = list(dict.fromkeys(change.id for change, _ in entries))
-        # A single id that is missing would give 404.
-        lookup = self._read(_Lookup, "/docs", {"metadataOnly": "true"}, {"Ids": [*ids, _NO_DOCUMENT]})
-        heads = (document.metadata for document in lookup.results if document is not None)
-        return {key_of(head.id) for head in heads if unclaimed(owned, [head.collection])}
+    def _heads_of(self, ids: Sequence[str]) -> Iterator[Head]:
+        """Yield the heads of those of the ids that the target has. Raises: Unavailable, Blocked."""
+        for start in range(0, len(ids), LISTED_IDS):
+            body = {"Ids": [*ids[start : start + LISTED_IDS], _NO_DOCUMENT]}  # A single missing id would give 404.
+            lookup = self._read(_Lookup, "/docs", {"metadataOnly": "true"}, body)
+            yield from (document.metadata for document in lookup.results if document is not None)
+
+    def _heads_below(self, prefixes: Sequence[str]) -> Iterator[tuple[str, list[Head]]]:
+        """Yield each prefix with the heads of the target's documents below it. Raises: Unavailable."""
+        url = f"/databases/{self._name}/docs"
+        for start in range(0, len(prefixes), limits.MULTI_GET_REQUESTS_MAX):
+            part = prefixes[start : start + limits.MULTI_GET_REQUESTS_MAX]
+            requests = [{"Url": url, "Query": with_query("", **_listing_query(prefix, LISTED_IDS))} for prefix in part]
+            listings = self._read(_Listings, "/multi_get", {}, {"Requests": requests})
+            for prefix, inner in zip(part, listings.results, strict=True):
+                documents = _decode_listing(inner.result).results if inner.status_code == 200 else None
+                if documents is not None and len(documents) < LISTED_IDS:
+                    yield prefix, [document.metadata for document in documents]
+                else:  # A listing of its own has further pages, and reports an error.
+                    yield prefix, list(itertools.chain.from_iterable(self.head_pages(prefix)))
+
+    def _guard_for(self, marks: Marks, pending: Sequence[_Pending]) -> Guard:
+        """Read the heads of all documents that the commands reach, and return the guard for their request."""
+        commands = [command for _, command in pending if is_possible_id(command["Id"])]
+        prefixes = {command["Id"]: None for command in commands if command.get("IdPrefixed")}
+        listed = set(map(lower, prefixes))
+        keys = {lower(command["Id"]): command["Id"] for command in commands if not command.get("IdPrefixed")}
+        ids = [id for key, id in keys.items() if key[: key.rfind("/") + 1] not in listed]
+        return Guard(marks, self._heads_of(ids), dict(self._heads_below(list(prefixes))), self.surrendered)
 
     def _commands_to_send(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
         """Yield the commands of an entry, changed so that they leave alone what other source documents have loaded."""
@@ -386,31 +428,11 @@ class DocumentTarget(HalvingTarget):
         # The script of its new collection may generate ids further below, under a postfix.
         has_moved = isinstance(change, Departure) and self._has_moved(snapshot, change)
         if not may_have_kept_copies and not has_moved and not self._reads_below(snapshot, prefix):
-            if not self._has_foreign_collections():
-                yield command
-                return
-            for heads in self._owned_pages(prefix):
-                yield from (delete_command(head.id) for head in heads)
+            yield command
             return
-        for heads in self._owned_pages(prefix):
+        for heads in self.head_pages(prefix):
             ids = [head.id for head in heads if not (may_have_kept_copies and self._may_be_kept_copy(snapshot, head))]
             yield from map(delete_command, self._loaded_among(snapshot, prefix, ids))
-
-    def _has_foreign_collections(self) -> bool:
-        """Return whether the target has documents in a collection that is not the task's."""
-        owned = self.setting.read_owned()
-        if owned is None:
-            return False
-        if self._foreign_collections is None:
-            counts = self._read(_Statistics, "/collections/stats", {}).collections
-            self._foreign_collections = unclaimed(owned, (name for name, count in counts.items() if count))
-        return bool(self._foreign_collections)
-
-    def _owned_pages(self, prefix: str) -> Iterator[list[Head]]:
-        """Yield the pages of `head_pages` without the documents of collections that are not the task's."""
-        owned = self.setting.read_owned()
-        for heads in self.head_pages(prefix):
-            yield [head for head in heads if not unclaimed(owned, [head.collection])]
 
     def _is_prefix_taken_over(self, snapshot: DocumentSnapshot, deletion: Departure, prefix: str) -> bool:
         """Return whether the id has moved to the collection of another script, which generates the same prefix."""
@@ -494,14 +516,40 @@ class DocumentTarget(HalvingTarget):
             raise Refused(str(error), TRANSFORMATION) from None
 
     def _send(
-        self, snapshot: DocumentSnapshot, texts: list[bytes], attached: list[Command], entries: Sequence[Entry]
-    ) -> None:
-        """Send the encoded commands and the contents of the `attached` ones in one request, and empty both lists."""
-        if not texts:
+        self, snapshot: DocumentSnapshot, marks: Marks, pending: Sequence[_Pending], entries: Sequence[Entry]
+    ) -> Refused | None:
+        """Send commands in one request, without changing a foreign document. Raises: Refused, Unavailable.
+
+        If a deletion has spared what may be a copy, return the refusal to raise once all of the only entry is sent.
+        """
+        if not marks.are_used:
+            self._post(snapshot, [command for _, command in pending], entries)
+            return None
+        races_left = _RACES_MAX
+        while True:
+            guard = self._guard_for(marks, pending)
+            commands = [guarded for change, command in pending for guarded in guard.commands_for(change, command)]
+            if guard.spared is not None and len(entries) > 1:
+                raise guard.spared
+            try:
+                self._post(snapshot, commands, entries)
+            except _LostRace:
+                races_left -= 1
+                if not races_left:
+                    raise
+            else:
+                return guard.spared
+
+    def _post(self, snapshot: DocumentSnapshot, commands: list[Command], entries: Sequence[Entry]) -> None:
+        """Post the commands as one batch, with the contents of their attachments."""
+        if not commands:
             return
+        attached = [command for command in commands if "content" in command]
+        if attached:
+            commands = [{name: value for name, value in command.items() if name != "content"} for command in commands]
         assert self._client is not None
         jobs.check()
-        path, body = database_path(self._name, "/bulk_docs"), b'{"Commands":[%b]}' % b",".join(texts)
+        path, body = database_path(self._name, "/bulk_docs"), encode({"Commands": commands})
         try:
             if attached:
                 boundary = SystemRand().random_bytes(16).hex()
@@ -521,6 +569,8 @@ class DocumentTarget(HalvingTarget):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
             if "UniqueFields" in error.body and is_possible_id(owner_id := str(error.body.get("Id"))):
                 raise _ValueTaken(reason, owner_id) from None
+            if error.wire_name.endswith(_CHANGED_MEANWHILE):
+                raise _LostRace(reason) from None
             if error.wire_name.endswith(_COLLECTION_MISMATCH):  # another script may be about to delete the old copy
                 raise Blocked(reason) from None
             # A counter may change before its document has reached the target. That error is ignored, because the
@@ -528,8 +578,6 @@ class DocumentTarget(HalvingTarget):
             is_early = len(entries) == 1 and isinstance(entries[0][0], Extension)
             if not (is_early and error.wire_name.endswith(_MISSING_DOCUMENT)):
                 raise Refused(reason) from None
-        texts.clear()
-        attached.clear()
 
     def _refuse_plaintext(self) -> None:
         """Raise Conflict if this database is encrypted and the target is not, unless the task allows that.
@@ -577,6 +625,20 @@ class DocumentTarget(HalvingTarget):
         database = self.setting.database
         has_same_name = database.neighbours is not None and to_lower(self._name) == to_lower(self.setting.database_name)
         return has_same_name and is_own_cluster(self._urls, self.setting)
+
+
+def _listing_query(prefix: str, page_size: int) -> dict[str, object]:
+    return {"startsWith": prefix, "metadataOnly": "true", "pageSize": page_size}
+
+
+def _encode_objects(command: Command) -> int:
+    """Replace the objects in a command by their JSON, and return about how many bytes the whole command has."""
+    size_bytes = _COMMAND_SIZE_BYTES + len(command["Id"])
+    for name in ("Document", "Counters", "TimeSeries"):
+        if command.get(name) is not None:
+            command[name] = msgspec.Raw(encode(command[name]))
+            size_bytes += len(command[name])
+    return size_bytes
 
 
 def _is_doubtful(error: RequestFailed) -> bool:

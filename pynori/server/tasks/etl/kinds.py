@@ -16,7 +16,7 @@ from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, PynoriError
-from pynori.etl.ownership import EVERY_NAME
+from pynori.etl.ownership import EVERY_NAME, MARK
 from pynori.letters import to_lower
 from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, OBJECT, TEXT, typed
 from pynori.server.tasks.etl.pipeline import (
@@ -59,6 +59,7 @@ class EtlKind(ABC):
     def validate(self, task: dict[str, Any]) -> dict[str, Any]:
         """Check a definition, and return it as it is stored. Raises: InvalidArgument."""
         field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
+        field_types[MARK] = TEXT
         task = typed(
             task, **field_types, **{GENERATIONS: NAMED_NUMBERS, RETRIED_IDS: NAMED_TEXTS, OWNED: OBJECT, SINCE: TEXT}
         )

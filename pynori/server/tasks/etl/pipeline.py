@@ -26,7 +26,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.etl.folders import Folders
-from pynori.etl.ownership import Owned, merged
+from pynori.etl.ownership import MARK, Owned, merged
 from pynori.letters import to_lower
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -44,7 +44,7 @@ GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = "Generations", "Retries", "Discard
 OWNED: Final = "Owned"  # what the task may replace and delete; see `etl/ownership.py`
 SINCE: Final = "Since"  # the database's change vector when the task was created, if it skips older deletions
 REPLACES: Final = "Replaces"  # which documents the rows of a CDC sink may take over; see `cdc_ownership.py`
-STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, REPLACES, SINCE)
+STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, MARK, REPLACES, SINCE)
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
 

@@ -13,7 +13,8 @@ from typing import Any, Literal
 
 from pynori.cluster.model.records import Record
 from pynori.errors import Conflict, InvalidArgument
-from pynori.etl.ownership import with_any_column, without_any_column
+from pynori.etl.ownership import MARK, with_any_column, without_any_column
+from pynori.runtime.system.rand import SystemRand
 from pynori.server.tasks.etl.kinds import CDC_SINK, Definition, EtlKind
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, REPLACES, RETRIES, SINCE
 
@@ -34,6 +35,7 @@ def steering_of_new(record: Record, kind: EtlKind, task: Definition, choices: Ch
     steering: dict[str, Any] = {GENERATIONS: generations, RETRIES: 0, DISCARDS: 0}
     if choices.records_ownership or kind is CDC_SINK:
         steering[OWNED] = with_any_column({}, kind.written_names(task) if choices.replaces else ())
+        steering |= _mark_field(kind, {})
     if kind is CDC_SINK:
         steering[REPLACES] = _replacement(task, None, generations[""], choices)
     return steering
@@ -81,9 +83,17 @@ def steering_of_changed(
             owned = without_any_column(owned)
     if owned is not None:
         steering[OWNED] = with_any_column(owned, kind.written_names(task) if choices.replaces else ())
+        steering |= _mark_field(kind, earlier)
     if kind is CDC_SINK:
         steering[REPLACES] = _replacement(task, earlier, steering[GENERATIONS][""], choices)
     return steering
+
+
+def _mark_field(kind: EtlKind, earlier: Definition) -> dict[str, str]:
+    """Return the field with the mark of a task that writes to a document database. A task keeps its mark for good."""
+    if kind.string_type != "Raven":
+        return {}
+    return {MARK: earlier.get(MARK) or SystemRand().random_bytes(8).hex()}
 
 
 def _replacement(task: Definition, earlier: Definition | None, generation: int, choices: Choices) -> Any:

@@ -23,6 +23,7 @@ class Resend(NamedTuple):
 
     entries: list[Entry]
     etags: dict[str, int]  # of their ids, when the entries were made
+    surrendered: frozenset[str]  # see `Target.surrendered`
     refused: asyncio.Future[list[Failed]]
 
 
@@ -32,15 +33,17 @@ class Resends:
     def __init__(self) -> None:
         self.next: asyncio.Future[Resend] = asyncio.get_running_loop().create_future()
 
-    async def ask(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+    async def ask(self, entries: list[Entry], etags: dict[str, int], surrendered: frozenset[str]) -> list[Failed]:
         """Submit a repair, wait for it, and return the entries that the target has refused. Raises Unavailable."""
         if self.next.done():
             raise Unavailable("the task is still busy with an earlier repair")
-        request = Resend(entries, etags, asyncio.get_running_loop().create_future())
+        request = Resend(entries, etags, surrendered, asyncio.get_running_loop().create_future())
         self.next.set_result(request)
         return await request.refused
 
-    async def serve(self, database: Database, write: Callable[[list[Entry]], Awaitable[list[Failed]]]) -> None:
+    async def serve(
+        self, database: Database, write: Callable[[list[Entry], frozenset[str]], Awaitable[list[Failed]]]
+    ) -> None:
         """Carry out the request, if there is one. Raises: what `write` raises."""
         if not self.next.done():
             return
@@ -48,7 +51,7 @@ class Resends:
         if not request.refused.done():
             with closing(database.snapshot()) as snapshot:
                 unchanged = {id for id, etag in request.etags.items() if etag_of(snapshot, id) == etag}
-            refused = await write([entry for entry in request.entries if entry[0].id in unchanged])
+            refused = await write([entry for entry in request.entries if entry[0].id in unchanged], request.surrendered)
             if not request.refused.done():
                 request.refused.set_result(refused)
         self.next = asyncio.get_running_loop().create_future()

@@ -210,11 +210,11 @@ class ScriptPipeline(Pipeline):
                 await run.close()
                 self._end_of_last_run = _EndOfRun(run.writer.stored, run.writer.progress)
 
-    async def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+    async def resend(self, entries: list[Entry], etags: dict[str, int], surrendered: frozenset[str]) -> list[Failed]:
         """Have the run write a repair, as `resends.py` describes. Raises: Unavailable."""
         if self._run is None:
             raise Unavailable("the task is not running")
-        return await self._run.resends.ask(entries, etags)
+        return await self._run.resends.ask(entries, etags, surrendered)
 
     async def measure_backlog(self) -> None:
         """Release the tombstones that have been sent, and count the changes that have not."""

@@ -210,8 +210,8 @@ class _Sending(_Watching[ScriptPipeline]):
         """Return how far the script has read."""
         return Position.of(self._read(self._pipeline.stored).position, self._pipeline.site.database)
 
-    def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
-        return self._request(partial(self._pipeline.resend, entries, etags))
+    def resend(self, entries: list[Entry], etags: dict[str, int], surrendered: frozenset[str]) -> list[Failed]:
+        return self._request(partial(self._pipeline.resend, entries, etags, surrendered))
 
 
 class _Capturing(_Watching[CdcSink]):

@@ -72,7 +72,7 @@ class BatchWriter:
         await asyncio.wait([writing])
         return writing.result()
 
-    async def write_repair(self, entries: list[Entry]) -> list[Failed]:
+    async def write_repair(self, entries: list[Entry], surrendered: frozenset[str]) -> list[Failed]:
         """Write entries for a verification, and return those that the target has refused.
 
         They are not added to the failed documents, since that could stop the task.
@@ -82,7 +82,7 @@ class BatchWriter:
         async def write() -> None:
             # A repair often follows a restore of the target, which has ended the connection.
             await self.connection.disconnect()
-            refused.extend(await self._load(entries, len(entries) + 1, has_backlog=False))
+            refused.extend(await self._load(entries, len(entries) + 1, has_backlog=False, surrendered=surrendered))
             refused_ids = {failed.change.id for failed in refused}
             written = [(change, loads) for change, loads in entries if change.id not in refused_ids]
             loaded = self.progress.loaded + len(written)
@@ -216,7 +216,9 @@ class BatchWriter:
             message = f"{pipeline.title} lets deletions cascade before it has caught up. {advice}"
             log.warn("etl", message, db=self._database.name)
 
-    async def _load(self, entries: list[Entry], failures_max: int, has_backlog: bool) -> list[Failed]:
+    async def _load(
+        self, entries: list[Entry], failures_max: int, has_backlog: bool, surrendered: frozenset[str] = frozenset()
+    ) -> list[Failed]:
         """Hand entries to the target, and return those that it has refused."""
         # A node that has been frozen or cut off may have lost the task without knowing.
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:
@@ -224,6 +226,7 @@ class BatchWriter:
         target = self._target
         if target.replaces_data:
             await self._claim(entries)
+        target.surrendered = surrendered
         target.source_tables = self._pipeline.source_tables()
         target.neighbours = self._pipeline.neighbours()
         if target.has_cascades:
