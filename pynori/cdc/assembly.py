@@ -12,6 +12,7 @@ import hashlib
 import itertools
 from collections.abc import Callable, Container, Iterator
 
+from pynori.cdc.definition import Column
 from pynori.cdc.keys import shortest, spellings
 from pynori.cdc.mapping import (
     MARK,
@@ -27,6 +28,7 @@ from pynori.cdc.mapping import (
     encode,
     mark_of,
 )
+from pynori.cdc.state import State
 from pynori.cdc.workspace import Draft, Workspace
 from pynori.documents.view import can_be_stored
 from pynori.text.filters import lower
@@ -49,7 +51,7 @@ class Assembly:
     """
 
     def __init__(
-        self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False, foreign_ids: Container[str] = ()
+        self, space: Workspace, fetch: Fetch, state: State, *, is_repeat: bool = False, foreign_ids: Container[str] = ()
     ) -> None:
         """Begin the work of one commit.
 
@@ -59,6 +61,8 @@ class Assembly:
         self._foreign_ids = foreign_ids
         self._space = space
         self._fetch = fetch
+        self._state = state
+        self._former_columns: dict[MappedTable, list[Column]] = {}  # A cache for `_remove_former_columns`.
         self._is_repeat = is_repeat
         self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         # The tables, with the keys of documents, in which an insert met an existing row with the same key.
@@ -135,6 +139,7 @@ class Assembly:
         else:
             self._note_contest(change, keys)
             if change.is_load:
+                self._remove_former_columns(draft, old, table, keys)
                 self._clear_embedded(draft, old, table)
             old.update(table.fields(values))
             old["@metadata"][MARK] = table.definition.mark
@@ -233,6 +238,8 @@ class Assembly:
         values = self._complete_values(change, keys, is_new=item is None)
         if item is not None:
             self._note_contest(change, keys)
+            if change.is_load:
+                self._remove_former_columns(draft, item, table, keys)
             item.update(table.fields(values))
         elif table.definition.type == "Value":
             parent[table.name] = self._new_item(draft, table, keys, values)
@@ -322,6 +329,17 @@ class Assembly:
         """Note a new row that has met an existing one with its key, if the source allows duplicate keys."""
         if change.is_new and not change.table.is_unique:
             self.contested.add((change.table, keys[0]))
+
+    def _remove_former_columns(self, draft: Draft, item: Body, table: MappedTable, keys: Keys) -> None:
+        """Remove the properties and attachments of columns that `OtherColumns` once mapped, and that are gone."""
+        if table not in self._former_columns:
+            known = self._state.collections[table.collection].other_columns_of(table.path)
+            self._former_columns[table] = [column for column in known if not table.writes_to(column)]
+        for column in self._former_columns[table]:
+            if column.type == "Attachment":
+                draft.attachments[attachment_prefix(table, keys) + column.name] = None
+            else:
+                item.pop(column.name, None)
 
     def _complete_values(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
         """Return the values of a change, with missing columns read from the source unless the document has them."""
@@ -472,5 +490,5 @@ def _deleted_row(change: Change, item: Body) -> bytes:
     """
     table = change.table
     sent = decode(table.row_json({name: value for name, value in change.values.items() if value is not None}))
-    stored = {column.column: item.get(column.name) for column in table.definition.columns if column.type == "Default"}
+    stored = {column.column: item.get(column.name) for column in table.columns if column.type == "Default"}
     return encode(dict.fromkeys(table.types) | stored | sent)

@@ -219,7 +219,7 @@ class Capture:
         observations = observe(session, roots, plan.names.publication)
         for root in roots:
             is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
-            self._plan_load(root, loader, since_lsn=0, is_reload=is_reload, is_skipped=is_skipped)
+            self._plan_load(root, loader, before, since_lsn=0, is_reload=is_reload, is_skipped=is_skipped)
             validity.take_fingerprints(writer, root, observations)
         self._retry_failures(roots)
         writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # sets `has_run`
@@ -289,7 +289,7 @@ class Capture:
             for root in roots:
                 if root not in valid_roots:
                     is_skipped = plan.sink.skip_initial_load and root.collection not in known_collections
-                    self._plan_load(root, loader, lsn, is_reload=True, is_skipped=is_skipped)
+                    self._plan_load(root, loader, state, lsn, is_reload=True, is_skipped=is_skipped)
                     validity.take_fingerprints(writer, root, observations)
         self._retry_failures(roots)
         writer.inherited = set(state.refreshing)
@@ -343,16 +343,28 @@ class Capture:
             run_step(session, step)
 
     def _plan_load(
-        self, root: MappedTable, loader: Loader, since_lsn: int, *, is_reload: bool, is_skipped: bool
+        self,
+        root: MappedTable,
+        loader: Loader,
+        before: State | None,
+        since_lsn: int,
+        *,
+        is_reload: bool,
+        is_skipped: bool,
     ) -> None:
         """Record in the state that a root table has to be loaded, and forget the failures that it would find again.
+
+        before: the state with which the present documents were written, if there is any.
 
         since_lsn: the stream skips the transactions before it, because the loaded rows have their changes.
 
         is_skipped: mark the tables as loaded without reading them.
         """
         writer = self._writer
-        writer.state.collections[root.collection] = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
+        collection = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
+        if before is not None and root.collection in before.collections:
+            collection.other_columns = before.collections[root.collection].other_columns
+        writer.state.collections[root.collection] = collection
         writer.state.tables |= {loader.names[table]: TableState(is_skipped) for table in root.walk()}
         for id, failure in list(writer.failures.items()):
             if failure.collection == root.collection and not failure.is_foreign:

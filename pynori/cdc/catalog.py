@@ -8,7 +8,7 @@ into the structs below, so the order of their fields matters.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -195,6 +195,13 @@ def why_unusable(session: Session) -> str:
     return ""
 
 
+def suggested_type(column_type: ColumnType) -> Literal["Default", "Json", "Attachment"]:
+    """Return the `Type` with which a column is mapped unless a user chooses one."""
+    if column_type.is_json:
+        return "Json"
+    return "Attachment" if column_type.name == "bytea" else "Default"
+
+
 def describe_schemas(session: Session, schemas: list[str]) -> dict[str, Any]:
     """Return the response of `/admin/cdc-sink/schema`, which describes all tables of these schemas."""
     errors = list(filter(None, [why_unusable(session)]))
@@ -245,7 +252,7 @@ def _described(table: SourceTable, types: dict[int, ColumnType]) -> dict[str, An
         {
             "Name": column.name,
             "NativeType": (kind := types[column.type_oid]).title,
-            "SuggestedType": "Json" if kind.is_json else "Attachment" if kind.name == "bytea" else "Default",
+            "SuggestedType": suggested_type(kind),
             "IsPrimaryKey": column.name in table.primary_key,
             "IsCdcCapturable": not column.is_generated,
             "UnsupportedReason": generated if column.is_generated else None,

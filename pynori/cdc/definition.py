@@ -53,6 +53,8 @@ class Table(msgspec.Struct, rename="pascal", frozen=True):
     source_table_name: str
     source_table_schema: str = ""
     columns: tuple[Column, ...] = ()
+    # What becomes of the source's columns that `columns` does not list, including those that are added later.
+    other_columns: Literal["Ignore", "SameName", "PascalCase"] = "Ignore"
     primary_key_columns: tuple[str, ...] = ()
     patch: str = ""
     on_delete: OnDelete = OnDelete()

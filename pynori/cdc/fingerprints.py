@@ -189,6 +189,8 @@ def _observation(
         table.link_casts,
         table.free_scales,
     ]
+    if table.other_columns:  # The digest of the mapping has the names and types of the listed columns only.
+        definition.append([table.other_columns, [column.type_oid for column in columns]])
     scripted = [
         column
         for column in source.columns

@@ -21,7 +21,7 @@ from pynori.cdc.mapping import Change, Key, Keys, MappedTable, RowFailed, Values
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
 from pynori.cdc.stored import delete_all, documents, key_of_document, may_have_former_key
-from pynori.cdc.validity import SHARED, Sparing
+from pynori.cdc.validity import SHARED, Sparing, forget_former_columns
 from pynori.cdc.writer import REFUSALS, TooManyFailures, Writer
 from pynori.errors import BadRequest, Conflict, DocumentConflict, OperationFailed, StatementFailed
 from pynori.letters import to_lower
@@ -95,6 +95,7 @@ class Loader:
             elif table is root and earlier_mark is not None:
                 self._warn_of_leftovers(root, earlier_mark)
                 self._warn_of_former_keys(root, earlier_mark)
+            forget_former_columns(writer, table)
             progress.initial_load_completed = True
             writer.commit()
 

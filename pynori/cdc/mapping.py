@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from pynori.cdc.catalog import SourceTable, read_tables
+from pynori.cdc.catalog import SourceTable, read_tables, suggested_type
 from pynori.cdc.definition import Column, Table
 from pynori.cdc.keys import Cast, KeyType, cast_between
 from pynori.errors import OperationFailed
@@ -27,6 +27,7 @@ from pynori.letters import to_lower
 from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
 from pynori.sql.postgresql_types import ColumnType, ToJson, column_types, literals_of
+from pynori.text.filters import lower
 
 Key = tuple[str, ...]
 Keys = tuple[Key, ...]
@@ -39,6 +40,7 @@ decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())
 # The key in a document's metadata that says that it was made from a row. Its value tells sinks apart.
 MARK = "Cdc-Table"
 _ROW_USE = re.compile(r"\$row\b(?:\??\.([\w$]+))?")
+_WORD_START = re.compile(r"(?:^|_)([a-z])")
 _CASELESS_TYPES = ("citext", "uuid", "bool", "int2", "int4", "int8")
 
 
@@ -93,17 +95,20 @@ class MappedTable:
         self.place_columns = list(dict.fromkeys(column for place in self.places for column in place))
         linked = [column for link in definition.linked_tables for column in link.join_columns]
         mapped = [declared.column for declared in definition.columns]
-        self.used_columns = list(dict.fromkeys([*self.place_columns, *mapped, *linked]))
+        self._named_columns = [*self.place_columns, *mapped, *linked]  # those that the definition names
+        self.other_columns = self._map_other_columns()
+        self.columns = [*definition.columns, *self.other_columns]
+        self.used_columns = list(dict.fromkeys([*self._named_columns, *(other.column for other in self.other_columns)]))
         self._check_columns()
         self.read_columns = list(self.types) if "$row" in definition.patch else self.used_columns
         # The names that scripts read of `$row`, or None if they use it in another way, and so may read any column.
         row_uses = set(_ROW_USE.findall(f"{definition.patch}\n{definition.on_delete.patch}"))
         self.script_names = None if "" in row_uses else row_uses
-        self.attachments = [declared for declared in definition.columns if declared.type == "Attachment"]
+        self.attachments = [column for column in self.columns if column.type == "Attachment"]
         self.properties = [
-            (declared.column, declared.name, self._converter(declared))
-            for declared in definition.columns
-            if declared.type != "Attachment"
+            (column.column, column.name, self._converter(column))
+            for column in self.columns
+            if column.type != "Attachment"
         ]
         names = {declared.column: declared.name for declared in definition.columns if declared.type == "Default"}
         self._key_properties = [names[column] for column in definition.primary_key_columns]
@@ -152,12 +157,15 @@ class MappedTable:
                 self.link_casts[link.property_name] = casts
 
     def digest(self) -> str:
-        """Return a hash of the mapping and the columns on which the stored documents depend, apart from scripts."""
+        """Return a hash of the mapping and the columns on which the stored documents depend.
+
+        Scripts do not count. Nor do the columns that `OtherColumns` maps, whose changes are found by fingerprints.
+        """
         shape = [
             (
                 table.path, table.source.oid, table.places, table.definition.type, table.definition.case_sensitive_keys,
                 table.definition.columns, table.definition.linked_tables,
-                [(used.number, used.type_oid) for used in table.source.columns if used.name in table.used_columns],
+                [(used.number, used.type_oid) for used in table.source.columns if used.name in table._named_columns],
             )
             for table in self.walk()
         ]  # fmt: skip
@@ -264,6 +272,12 @@ class MappedTable:
         links = [link.property_name for link in self.definition.linked_tables]
         return [*(name for _, name, _ in self.properties), *links, *(child.name for child in self.children)]
 
+    def writes_to(self, column: Column) -> bool:
+        """Return whether the task writes the property or the attachment to which some column is mapped."""
+        if column.type == "Attachment":
+            return any(lower(attachment.name) == lower(column.name) for attachment in self.attachments)
+        return column.name in self.mapped_names()
+
     def empty(self) -> Any:
         """Return the value of this table's property in a parent that has no rows of the table."""
         if self.definition.type == "Array":
@@ -332,6 +346,32 @@ class MappedTable:
             )
         return [*self.parent.places[:-1], joined]
 
+    def _map_other_columns(self) -> list[Column]:
+        """Return the mappings that `OtherColumns` gives the unlisted columns. Raises: OperationFailed."""
+        definition = self.definition
+        if definition.other_columns == "Ignore":
+            return []
+        listed = {column.column for column in definition.columns}
+        properties = {"@metadata", *(column.name for column in definition.columns if column.type != "Attachment")}
+        properties.update(link.property_name for link in definition.linked_tables)
+        properties.update(child.property_name for child in definition.embedded_tables)
+        attachments = {lower(column.name) for column in definition.columns if column.type == "Attachment"}
+        others = []
+        for column, column_type in self.types.items():
+            if column in listed:
+                continue
+            name = column if definition.other_columns == "SameName" else _pascal_case(column)
+            other = Column(column, name, suggested_type(column_type))
+            taken, spelling = (attachments, lower(name)) if other.type == "Attachment" else (properties, name)
+            if spelling in taken:
+                raise OperationFailed(
+                    f"the column '{column}' of '{self.source.title}' cannot be mapped to '{name}', since that name is "
+                    "taken. Add the column to the table's 'Columns' with another 'Name'."
+                )
+            taken.add(spelling)
+            others.append(other)
+        return others
+
     def _check_columns(self) -> None:
         """Raise OperationFailed for a missing column, a generated key column, or an unlogged or foreign table."""
         title = self.source.title
@@ -392,6 +432,11 @@ def mark_of(body: Body) -> str | None:
 
 def sql_names(columns: Sequence[str]) -> str:
     return ", ".join(quote_name("postgresql", column) for column in columns)
+
+
+def _pascal_case(name: str) -> str:
+    """Convert a name such as unit_price to UnitPrice."""
+    return _WORD_START.sub(lambda start: start[1].upper(), name)
 
 
 def _cast(key: Key | None, casts: Casts | None) -> Key | None:

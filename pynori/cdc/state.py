@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from pynori.cdc.definition import Column
 from pynori.cdc.fingerprints import Fingerprint
 from pynori.cdc.history import History
 from pynori.cdc.holdings import Holdings
@@ -17,7 +18,7 @@ from pynori.errors import DocumentConflict, OperationFailed
 STATES = "@cdc-states"
 VERSION = 1
 # A minor version adds only optional fields.
-MINOR_VERSION = 2
+MINOR_VERSION = 3
 
 
 class TableState(msgspec.Struct, rename="pascal"):
@@ -38,6 +39,11 @@ class CollectionState(msgspec.Struct, rename="pascal"):
     fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
     # A warning that the collection may be stale: `Sparing.discards` at the time of the warning, and its reason.
     staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET
+    # By the path of a table, the columns that its `OtherColumns` maps, and former ones that documents may still hold.
+    other_columns: dict[str, list[Column]] | msgspec.UnsetType = msgspec.UNSET
+
+    def other_columns_of(self, path: str) -> list[Column]:
+        return [] if self.other_columns is msgspec.UNSET else self.other_columns.get(path, [])
 
 
 class State(msgspec.Struct, rename="pascal"):

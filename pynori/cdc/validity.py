@@ -74,11 +74,29 @@ def why_stale(session: Session, writer: Writer, root: MappedTable, observations:
 
 
 def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations) -> bool:
-    """Put into the state the fingerprints that later observations are compared with. Return whether they changed."""
+    """Put into the state the fingerprints that later observations are compared with. Return whether they changed.
+
+    The columns that `OtherColumns` maps are added to those that the documents may hold.
+    """
     collection = writer.state.collections[root.collection]
+    other_columns = {
+        table.path: list(dict.fromkeys([*collection.other_columns_of(table.path), *table.other_columns]))
+        for table in root.walk()
+        if table.definition.other_columns != "Ignore"
+    }
+    collection.other_columns = other_columns or msgspec.UNSET
     before = collection.fingerprints
     collection.fingerprints = [observations[table].fingerprint() for table in root.walk()]
     return collection.fingerprints != before
+
+
+def forget_former_columns(writer: Writer, table: MappedTable) -> None:
+    """Note that a load has removed a table's former columns from the documents, unless it has left some unwritten."""
+    collection = writer.state.collections[table.collection]
+    unwritten = {failure.collection for failure in writer.failures.values()}
+    unwritten.update(name for name, _ in [*writer.postponed, *writer.state.refreshing])
+    if table.collection not in unwritten and collection.other_columns and table.path in collection.other_columns:
+        collection.other_columns[table.path] = table.other_columns
 
 
 def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:

@@ -145,7 +145,7 @@ class Writer:
         while start < len(changes):
             space = Workspace(self.holdings)
             end = start
-            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
+            assembly = Assembly(space, self.fetch, self.state, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
             if not may_split and start > 0:
                 may_split = _splits_transaction(changes, start)  # The last commit may have split it already.
             try:
@@ -199,7 +199,7 @@ class Writer:
         for tries_left in reversed(range(limits.CDC_WHOLE_TRIES_MAX)):
             self.keep_alive()
             space = Workspace(self.holdings)
-            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
+            assembly = Assembly(space, self.fetch, self.state, is_repeat=self.is_repeat, foreign_ids=self._foreign_ids)
             for change in changes:
                 self.interrupt.check()
                 assembly.apply(change)

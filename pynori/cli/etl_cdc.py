@@ -45,6 +45,9 @@ def forget_slot(url: str, slot: str) -> None:
     help="The parent of an embedded table, and the columns that hold its primary key, separated by commas.",
 )
 @click.option(
+    "--fixed-columns", is_flag=True, help="List the present columns in the definition, and ignore those added later."
+)
+@click.option(
     "--dry-run",
     is_flag=True,
     help="Print the definition as JSON, and to stderr the statements that the task would run. Create nothing.",
@@ -61,6 +64,7 @@ def command(
     roots: Sequence[str],
     embedded: Sequence[str],
     joins: Sequence[str],
+    fixed_columns: bool,
     dry_run: bool,
     replace: bool,
     allow_unencrypted: bool,
@@ -70,8 +74,9 @@ def command(
     \b
     pynori etl capture http://127.0.0.1:8080/Shop legacy --from postgresql://app@db/shop --table orders --embed lines
 
-    The parent of an embedded table is the first table before it to which it, or one of its partitions, has a foreign
-    key. Otherwise name it: --join payment:customer_id=customer.
+    All columns are mapped, including those that are added later. The parent of an embedded table is the first table
+    before it to which it, or one of its partitions, has a foreign key. If it has none, or several to that table, name
+    the columns and the parent: --join payment:customer_id=customer.
     """
     try:
         address, database = parse_database_address(with_scheme(database))
@@ -88,7 +93,7 @@ def command(
         schema = client.call("POST", f"{path}/schema", {"Connection": connection, "Schemas": schemas})
         if schema["Errors"]:
             end(exit_codes.FAILED, schema["Errors"][0])
-        tables = _tables(schema["Tables"], roots, embedded, joins)
+        tables = _tables(schema["Tables"], roots, embedded, joins, fixed_columns)
         task: Json = {"Name": name, "ConnectionStringName": name, "Tables": tables}
         if allow_unencrypted:
             task["AllowEtlOnNonEncryptedChannel"] = True
@@ -116,27 +121,36 @@ def command(
     say(f"The CDC sink '{name}' is created. `pynori etl list` shows its progress.")
 
 
-def _tables(known: list[Json], roots: Sequence[str], embedded: Sequence[str], joins: Sequence[str]) -> list[Json]:
+def _tables(
+    known: list[Json], roots: Sequence[str], embedded: Sequence[str], joins: Sequence[str], fixed_columns: bool
+) -> list[Json]:
     """Return the `Tables` of the task: the mapping of each root, with its embedded tables nested in it. `known` has the
     tables of the source.
     """
     explicit_keys = _parse_joins(known, embedded, joins)
     root_tables = [_find(known, name) for name in roots]
-    root_mappings = [_table_mapping(root) | {"CollectionName": root["SourceTableName"]} for root in root_tables]
+    root_mappings = [
+        _table_mapping(root, fixed_columns) | {"CollectionName": root["SourceTableName"]} for root in root_tables
+    ]
     parents = list(root_mappings)
     for name in embedded:
         table = _find(known, name)
         keys = [explicit_keys[_title(table)]] if _title(table) in explicit_keys else table["ForeignKeys"]
-        candidates = ((parent, columns) for parent in parents if (columns := _join_columns(keys, parent)))
+        candidates = ((parent, choices) for parent in parents if (choices := _possible_joins(keys, parent)))
         if (join := next(candidates, None)) is None:
             if _title(table) in explicit_keys:
                 raise click.UsageError(f"the parent of '{name}' must be a --table, or an --embed before it")
             raise click.UsageError(
                 f"'{name}' has no foreign key to the primary key of a table before it. Name its parent with --join."
             )
-        parent_mapping, join_columns = join
+        parent_mapping, choices = join
+        if len(choices) > 1:
+            parent_name = _title(parent_mapping).removeprefix("public.")
+            options = " or ".join(f"--join {name}:{','.join(columns)}={parent_name}" for columns in choices)
+            raise click.UsageError(f"'{name}' has several foreign keys to '{parent_name}'. Choose one: {options}.")
+        (join_columns,) = choices
         embedding = {"PropertyName": table["SourceTableName"], "JoinColumns": join_columns, "CaseSensitiveKeys": True}
-        mapping = _table_mapping(table) | embedding
+        mapping = _table_mapping(table, fixed_columns) | embedding
         parents.append(mapping)
         parent_mapping.setdefault("EmbeddedTables", []).append(mapping)
     return root_mappings
@@ -152,6 +166,8 @@ def _parse_joins(known: list[Json], embedded: Sequence[str], joins: Sequence[str
         table, columns, parent = _find(known, parts[1]), parts[2].split(","), _find(known, parts[3])
         if _title(table) not in embedded_titles:
             raise click.UsageError(f"--join must name a table of --embed, got '{parts[1]}'")
+        if _title(table) in keys:
+            raise click.UsageError(f"--join must name each table once, got '{parts[1]}' twice")
         if unknown := set(columns).difference(column["Name"] for column in table["Columns"]):
             raise click.UsageError(f"table '{parts[1]}' has no column '{min(unknown)}'")
         if len(columns) != len(parent["PrimaryKeyColumns"]):
@@ -179,7 +195,8 @@ def _find(known: list[Json], name: str) -> Json:
     raise click.UsageError(f"the source has no table '{name}'. Names are case-sensitive.")
 
 
-def _table_mapping(table: Json) -> Json:
+def _table_mapping(table: Json, fixed_columns: bool) -> Json:
+    """Return a mapping of all columns. Unless they are fixed, it lists only the key, and the task finds the others."""
     columns = [
         {
             "Column": column["Name"],
@@ -187,18 +204,21 @@ def _table_mapping(table: Json) -> Json:
             "Type": "Default" if column["IsPrimaryKey"] else column["SuggestedType"],
         }
         for column in table["Columns"]
+        if fixed_columns or column["IsPrimaryKey"]
     ]
     names = ("SourceTableSchema", "SourceTableName", "PrimaryKeyColumns")
-    return {name: table[name] for name in names} | {"Columns": columns}
+    other_columns = "Ignore" if fixed_columns else "SameName"
+    return {name: table[name] for name in names} | {"Columns": columns, "OtherColumns": other_columns}
 
 
-def _join_columns(foreign_keys: list[Json], parent: Json) -> list[str]:
-    """Return the columns of a foreign key to the parent's primary key, in that key's order, or [] if there is none."""
+def _possible_joins(foreign_keys: list[Json], parent: Json) -> list[tuple[str, ...]]:
+    """Return the columns of each distinct foreign key to the parent's primary key, in that key's order."""
+    joins = []
     for key in foreign_keys:
         by_referenced_column = dict(zip(key["ReferencedColumns"], key["Columns"], strict=True))
         is_to_parent = (key["ReferencedSchema"], key["ReferencedTable"]) == (
             parent["SourceTableSchema"], parent["SourceTableName"],
         )  # fmt: skip
         if is_to_parent and set(by_referenced_column) == set(parent["PrimaryKeyColumns"]):
-            return [by_referenced_column[column] for column in parent["PrimaryKeyColumns"]]
-    return []
+            joins.append(tuple(by_referenced_column[column] for column in parent["PrimaryKeyColumns"]))
+    return list(dict.fromkeys(joins))

@@ -113,6 +113,9 @@ class CapturedComparison(Comparison):
             state = self._capturing.state()
             if state is None or state.refreshing or self.name not in state.collections:
                 return False
+            for table in self._root.walk():  # A new column is not in the stream, so the task may have yet to notice it.
+                if not set(table.other_columns) <= set(state.collections[self.name].other_columns_of(table.path)):
+                    return False
             is_loaded = all(table.initial_load_completed for table in state.tables.values())
             return is_loaded and parse_lsn(state.last_lsn) >= lsn
 
@@ -126,6 +129,12 @@ class CapturedComparison(Comparison):
 
     def notes(self) -> list[str]:
         notes = []
+        for table in self._root.walk():
+            if unmapped := [column for column in table.types if column not in table.used_columns]:
+                notes.append(
+                    f"Columns of {table.source.title} that are not mapped to {table.path}, and so are not compared: "
+                    f"{', '.join(unmapped)}."
+                )
         if self._unmatched_count:
             notes.append(
                 f"Documents of {self.name} that have no row, and are taken for the application's: "

@@ -251,6 +251,8 @@ def test_capture(page: Page, scenario: Scenario, database: str, postgresql) -> N
     press(page, "Save")
     expect(row(page, "legacy")).to_contain_text("active")
     wait_until(lambda: scenario.field(1, database, "Items/1", "UnitName") == "spade")
+    postgresql.execute("ALTER TABLE items ADD unit_price int; UPDATE items SET unit_price = 7")
+    wait_until(lambda: scenario.field(1, database, "Items/1", "UnitPrice") == 7)
     press(page, "Delete")
     confirm(page, "Delete")
 

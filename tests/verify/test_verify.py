@@ -723,7 +723,8 @@ def test_a_cdc_sink_with_scripts_and_keys_that_differ_in_case(db, sink):
     }
     assert list(unrepaired(report)) == ["Orders/2", "Tags/a"] and sink.documents("Orders/")["2"]["own"] == 1
     assert report["Notes"] == [
-        "What the scripts of Orders write is not compared, including the mapped properties price."
+        "Columns of public.orders that are not mapped to Orders, and so are not compared: scan.",
+        "What the scripts of Orders write is not compared, including the mapped properties price.",
     ]
 
 

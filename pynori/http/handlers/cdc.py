@@ -8,7 +8,7 @@ tasks.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
@@ -68,6 +68,8 @@ async def put(request: Request) -> Response:
                 raise InvalidArgument(f"'{field}' cannot be changed. Remove the task, and create another.")
         if (state_name := earlier.stored.get(STATE_NAME) or earlier.name) != task["Name"]:
             task[STATE_NAME] = state_name
+        if request.is_from_ravendb_client:
+            _keep_other_columns(task, earlier.stored)
     for other in sinks:
         if other is not earlier and to_lower(str(other.stored.get(STATE_NAME))) == to_lower(task["Name"]):
             raise InvalidArgument(f"the CDC sink '{other.name}' still keeps its state under this name")
@@ -125,6 +127,25 @@ async def dry_run(request: Request) -> Response:
     except (BadRequest, OperationFailed) as error:
         result = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": [], "Statements": []}
     return json_response(result)
+
+
+def _keep_other_columns(given: Mapping[str, Any], earlier: Mapping[str, Any]) -> None:
+    """Copy `OtherColumns` from an earlier definition into those tables of a valid one that do not have the field.
+
+    RavenDB's clients do not know the field, so they drop it when they read a definition and send it back.
+    """
+
+    def by_path(tables: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], dict[str, Any]]]:
+        for table in map(as_object, as_list(tables)):
+            name = str(table.get("PropertyName")) if path else to_lower(str(table.get("CollectionName")))
+            table_path = (*path, name, str(table.get("SourceTableName")))
+            yield table_path, table
+            yield from by_path(table.get("EmbeddedTables"), table_path)
+
+    earlier_tables = dict(by_path(earlier.get("Tables"), ()))
+    for path, table in by_path(given["Tables"], ()):
+        if table.get("OtherColumns") is None and (choice := earlier_tables.get(path, {}).get("OtherColumns")):
+            table["OtherColumns"] = choice
 
 
 def _sink(body: Mapping[str, Any]) -> Sink:

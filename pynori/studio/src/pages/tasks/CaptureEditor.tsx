@@ -30,18 +30,25 @@ interface SourceTable extends Named {
 /** Converts a name such as order_lines to OrderLines. */
 const pascal = (name: string) => name.replace(/(?:^|_)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 
-/** Proposes how a source table and its columns map to a collection and its fields. */
-const mappingOf = ({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Columns }: SourceTable) => ({
-  CollectionName: pascal(SourceTableName),
-  SourceTableSchema,
-  SourceTableName,
-  PrimaryKeyColumns,
-  Columns: Columns.map((column) => ({
-    Column: column.Name,
-    Name: pascal(column.Name),
-    ...(column.SuggestedType !== "Default" && { Type: column.SuggestedType }),
-  })),
-});
+/**
+ * Proposes how a source table and its columns map to a collection and its fields.
+ * A whole table lists only its key, since the task maps the other columns as it finds them.
+ */
+function mappingOf({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Columns }: SourceTable, isWhole: boolean) {
+  const isKey = (name: string) => PrimaryKeyColumns.includes(name);
+  return {
+    CollectionName: pascal(SourceTableName),
+    SourceTableSchema,
+    SourceTableName,
+    PrimaryKeyColumns,
+    Columns: Columns.filter((column) => !isWhole || isKey(column.Name)).map((column) => ({
+      Column: column.Name,
+      Name: pascal(column.Name),
+      ...(column.SuggestedType !== "Default" && !isKey(column.Name) && { Type: column.SuggestedType }),
+    })),
+    OtherColumns: isWhole ? "PascalCase" : "Ignore",
+  };
+}
 
 /** Parses the edited list of tables, or throws an Error that says what is wrong with it. */
 function tablesOf(text: string): Named[] {
@@ -86,9 +93,9 @@ export function CaptureEditor(props: EditorProps) {
       as: "exact",
     };
   });
-  function add(table: SourceTable) {
+  function add(table: SourceTable, isWhole: boolean) {
     try {
-      change({ text: JSON.stringify([...tablesOf(text), mappingOf(table)], null, 2) });
+      change({ text: JSON.stringify([...tablesOf(text), mappingOf(table, isWhole)], null, 2) });
       setError(undefined);
     } catch (thrown) {
       setError((thrown as Error).message);
@@ -128,9 +135,24 @@ export function CaptureEditor(props: EditorProps) {
                     title: "Actions",
                     kind: "actions",
                     cell: (table) => (
-                      <button type="button" disabled={Boolean(table.UnsupportedReason)} onClick={() => add(table)}>
-                        Add
-                      </button>
+                      <>
+                        <button
+                          type="button"
+                          title="Maps all columns, including those that are added later"
+                          disabled={Boolean(table.UnsupportedReason)}
+                          onClick={() => add(table, true)}
+                        >
+                          Add
+                        </button>
+                        <button
+                          type="button"
+                          title="Lists the present columns for editing, and ignores all others"
+                          disabled={Boolean(table.UnsupportedReason)}
+                          onClick={() => add(table, false)}
+                        >
+                          Choose columns
+                        </button>
+                      </>
                     ),
                   },
                 ]}
