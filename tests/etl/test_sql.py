@@ -209,3 +209,15 @@ def test_long_numbers_keep_their_digits(db, sql, start):
     db.settle()
     found = [[each and Decimal(each) for each in row] for row in sql.execute("SELECT a, b, c, d FROM t")]
     assert found == [[*map(Decimal, numbers.values()), 9007199254740993 if start else None]] * 2
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
+def test_a_fraction_does_not_fit_an_integer_column(db, request, kind):
+    sql = request.getfixturevalue(kind)
+    sql.execute("CREATE TABLE t (id varchar(20) PRIMARY KEY, n int)")
+    db.put_all({"a": {"n": 2.0}, "b": {"n": 2.5}, "c": {"n": "2.5"}, "d": {"n": 4}})
+    db.define_sql(sql.url, "loadTot({ n: this.n })", "t")
+    db.settle()
+    db.put("d", n=4.5)
+    db.settle()
+    assert sorted(sql.execute("SELECT * FROM t")) == [("a", 2), ("d", 4)] and sorted(db.failures()) == ["b", "c", "d"]

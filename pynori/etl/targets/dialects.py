@@ -31,6 +31,7 @@ Row = Sequence[Any]  # or a column
 IDS_PER_STATEMENT: Final = 500  # where each is a parameter
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 _WITH_ZONE: Final = re.compile(r"(?i)(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?)(\.\d+)? ?(Z|[-+]\d\d(?::?\d\d)?)")
+_MYSQL_INTEGER_TYPE: Final = re.compile(r"(?:tiny|small|medium|big)?int|bit|year")
 _MYSQL_NUMBER_TYPE: Final = re.compile(r"(?:tiny|small|medium|big)?int|decimal|float|double|bit|year")
 # Strings that MySQL reads to their end.
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?")
@@ -576,7 +577,12 @@ class MySql(Dialect):
         super()._insert(relation, columns, values, skips)
 
     def _value(self, value: Any, column: Column) -> Any:
-        """Return a value as a parameter. A timestamp is converted to UTC, since MySQL's types take no offset."""
+        """Return a value as a parameter. A timestamp is converted to UTC, since MySQL's types take no offset.
+
+        Raises Refused for a fraction in an integer column, which MySQL would round even in its strict mode.
+        """
+        if isinstance(value, Decimal | str) and _MYSQL_INTEGER_TYPE.match(column.type) and _has_fraction(value):
+            raise Refused(f"the column '{column.name}' ({column.type}) takes only whole numbers, got {value!s:.40}")
         if isinstance(value, str) and column.type.startswith(("date", "timestamp")) and _WITH_ZONE.fullmatch(value):
             with suppress(ValueError):
                 return parse_timestamp(_in_utc(value))
@@ -632,6 +638,13 @@ DIALECTS: dict[Kind, Callable[[SqlAddress, str], Dialect]] = {
 
 def _is_text(column: Column) -> bool:
     return "char" in column.type or "text" in column.type
+
+
+def _has_fraction(value: Any) -> bool:
+    """Return whether a value is a number that is not whole, or a string with one."""
+    if isinstance(value, str) and _NUMBER.fullmatch(value.strip()):
+        value = Decimal(value)
+    return isinstance(value, Decimal) and value != value.to_integral_value()
 
 
 def _unwrapped(value: Any) -> Any:
