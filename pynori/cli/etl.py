@@ -372,7 +372,8 @@ def disable(database: str, name: str) -> None:
 @with_tls
 def enable(database: str, name: str) -> None:
     """Start a task that is disabled."""
-    _set_state(database, name, "false")
+    if reason := _set_state(database, name, "false").get("PausedBecause"):
+        end(exit_codes.CONFLICT, f"the task '{name}' is enabled, but does not run: {reason}")
 
 
 @command.command()
@@ -401,10 +402,10 @@ def _require_collections(remote: Remote, collections: tuple[str, ...], source: s
         require_collections(wanted, remote.call("GET", "/collections/stats", includeEmpty="true")["Collections"])
 
 
-def _set_state(database: str, name: str, disables: str) -> None:
+def _set_state(database: str, name: str, disables: str) -> Any:
     with remote_at(database) as remote:
         task = remote.task(name)
-        remote.call("POST", "/admin/tasks/state", key=task["TaskId"], type=task["TaskType"], disable=disables)
+        return remote.call("POST", "/admin/tasks/state", key=task["TaskId"], type=task["TaskType"], disable=disables)
 
 
 def _set_script(task: dict[str, Any], source: str, tables: tuple[str, ...] = ()) -> None:

@@ -4,6 +4,7 @@ import shutil
 
 from click.testing import CliRunner
 
+from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from tests.etl.conftest import Db
 from tests.system.e2e.conftest import serve  # noqa: F401
@@ -35,6 +36,8 @@ def test_a_copy_pauses_its_tasks_until_they_are_resumed(serve, tmp_path, sqlite,
             tasks = db.call("GET", "/tasks")["OngoingTasks"]
             assert ["pynori cluster resume-tasks" in task["Error"] for task in tasks] == [True] * 3
             assert "runs on a copy" in db.problems()
+            enabled = CliRunner().invoke(cli, ["etl", "enable", db.url, "task"])
+            assert enabled.exit_code == exit_codes.CONFLICT and "resume-tasks" in enabled.output
     assert sqlite.execute("select id from orders") == [("orders/1",)] and list(replica.documents()) == ["orders/1"]
 
     with serve("--data-dir", str(tmp_path / "copy")) as copy:

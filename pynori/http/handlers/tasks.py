@@ -253,10 +253,16 @@ async def resume_on_copy(request: Request) -> Response:
 
 
 def changed(request: Request, index: int, task_id: int) -> Response:
-    """The answer to a change of a task; `ResponsibleNode` is null when the task is gone."""
+    """The answer to a change of a task; `ResponsibleNode` is null when the task is gone.
+
+    `PausedBecause` is added while this node runs no tasks.
+    """
     request.note(task=task_id)
     node = responsible_node(record_of(request), task_id)
-    return json_response({"RaftCommandIndex": index, "TaskId": task_id, "ResponsibleNode": node or None})
+    outcome = {"RaftCommandIndex": index, "TaskId": task_id, "ResponsibleNode": node or None}
+    if reason := request.server.state.recovery.copy_hold.reason:
+        outcome["PausedBecause"] = reason
+    return json_response(outcome)
 
 
 def shape(request: Request, record: Record, kind: TaskType, task: TaskDefinition) -> dict[str, Any]:
