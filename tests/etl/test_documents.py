@@ -238,9 +238,12 @@ def test_a_full_target_fails_no_document(db, target):
     wait_until(lambda: "orders/1" in target.documents())
 
 
-def test_a_script_that_would_read_its_own_output_is_stopped(db):
+@pytest.mark.parametrize("script", ["", "loadToOrders(this)"])
+def test_a_script_that_would_read_its_own_output_is_refused_or_stopped(db, script):
     db.put("orders/1")
-    feed(db, db, "loadToOrders(this)")
+    with pytest.raises(RequestFailed, match="the target is the database itself"):
+        feed(db, db, script)
+    db.define({"Type": "Raven", "Database": db.name, "TopologyDiscoveryUrls": [db.server_url]}, script, owns_all=True)
     assert "the target is the database itself" in db.error()
 
 

@@ -369,3 +369,13 @@ def test_a_table_is_reserved_until_its_first_file_is_written(db, new_db, tmp_pat
     may_go_on.set()
     db.settle()
     assert rows(tmp_path, "total") == [(1,)]
+
+
+def test_a_later_run_removes_the_reservation_of_one_whose_rows_have_all_failed(db, tmp_path):
+    db.put("orders/1", Total=1, City="x" * 1_000)
+    to_folder(db, tmp_path, BY_CITY)
+    db.settle()
+    assert list(db.failures()) == ["orders/1"] and [name[:10] for name in os.listdir(tmp_path)] == [".reserved-"]
+    db.call("RESET", "/admin/etl", configurationName="task")
+    db.put("orders/1", Total=1)
+    wait_until(lambda: os.listdir(tmp_path) == ["Orders"])

@@ -64,9 +64,8 @@ def test_etl_loads_from_other_shards_and_adds_up_its_failures(cluster, db, plain
 
 def test_etl_refuses_to_read_what_it_writes(db):
     connect_to(db, db)
-    define_etl(db, "")
-    things(db, range(6))
-    wait_until(lambda: "the database itself" in (statistics(db)["Error"] or ""))
+    with pytest.raises(Refused, match="the database itself"):
+        define_etl(db, "")
 
 
 def test_etl_sends_nothing_twice_after_a_conversion_and_a_merge(cluster, plain):

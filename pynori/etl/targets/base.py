@@ -85,6 +85,7 @@ class Setting:
     string: the definition of the connection string.
     identity: a string that is unique to the script, and changes each time the script is reset.
     url: the URL of the first node.
+    database_id: the id that all nodes and shards of the database share.
     read_owned: returns what the task owns at present, or None if that is everything. Any thread may call it.
     """
 
@@ -98,6 +99,7 @@ class Setting:
     url: str = ""
     node_urls: tuple[str, ...] = ()  # of all nodes of the cluster
     read_owned: Callable[[], Owned | None] = lambda: None
+    database_id: str = ""
 
     @property
     def database_name(self) -> str:

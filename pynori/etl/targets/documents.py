@@ -176,7 +176,7 @@ class DocumentTarget(HalvingTarget):
         return "raven"
 
     def open(self) -> None:
-        """Connect to the first node that serves the database. Raises: Unavailable, InvalidArgument.
+        """Connect to the first node that serves the database. Raises: Unavailable, InvalidArgument, Conflict.
 
         The URLs of the connection string are tried first, and then those that the nodes' topologies name.
         """
@@ -607,7 +607,7 @@ class DocumentTarget(HalvingTarget):
             )
 
     def _refuse_loop(self, instance: str) -> None:
-        """Raise InvalidArgument if the target is this database and the script would read what it writes.
+        """Raise Conflict if the target is this database and the script would read what it writes.
 
         instance: the database id that the target has reported.
         """
@@ -618,7 +618,7 @@ class DocumentTarget(HalvingTarget):
         is_own = is_own or self._is_own_sharded_database()
         read, written = ({to_lower(name) for name in names} for names in (transform.collections, transform.loaded()))
         if is_own and (not read or not written or read & written):
-            raise InvalidArgument("the target is the database itself, and the script would read what it writes")
+            raise Conflict("the target is the database itself, and the script would read what it writes")
 
     def _is_own_sharded_database(self) -> bool:
         """Each shard has another id, so the target is recognized by its name and its address."""

@@ -83,7 +83,7 @@ class ParquetTarget(Target):
         self._format: int = setting.task.get(FORMAT) or 1
         self.takes_deletions = self._format > 1
         self._destinations: list[Destination] = []
-        self._reservations: dict[str, list[Reservation]] = {}  # by table, from its claim to its first file
+        self._released_tables: set[str] = set()  # those with a file, whose reservations this object has removed
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
@@ -160,13 +160,9 @@ class ParquetTarget(Target):
             return {}
         self.open()
         claimed = [table for table in tables if table in filled]
-        setting = self.setting
-        task = f"{setting.url}/{setting.database_name}/{setting.task['Name']}"
-        folders = [destination for destination in self._destinations if isinstance(destination, Folder)]
-        self._reservations |= {table: [Reservation(folder, table, task) for folder in folders] for table in claimed}
         try:
             for table in tables:
-                for reservation in self._reservations.get(table, ()):
+                for reservation in self._reservations_of(table) if table in claimed else ():
                     reservation.take()
                 for destination, name in self._files_of(table, ending=".parquet"):
                     raise other_data(str(destination), f"files of the table '{table}'", name)
@@ -175,9 +171,13 @@ class ParquetTarget(Target):
             raise
         return dict.fromkeys(map(to_lower, claimed), ())
 
+    def _reservations_of(self, table: str) -> list[Reservation]:
+        task = f"{self.setting.database_id}/{self.setting.task['Name']}"
+        return [Reservation(folder, table, task) for folder in self._destinations if isinstance(folder, Folder)]
+
     def _release(self, tables: Iterable[str]) -> None:
         for table in tables:
-            for reservation in self._reservations.pop(table, ()):
+            for reservation in self._reservations_of(table):
                 reservation.release()
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
@@ -219,7 +219,9 @@ class ParquetTarget(Target):
             self._extend_files(stored_types, types_by_table)
         for (table, folder), partition in partitions.items():
             self._write(folder, types_by_table[table], partition)
-        self._release(table for table, _ in partitions)
+        written_tables = {table for table, _ in partitions}
+        self._release(written_tables - self._released_tables)  # An earlier run may have reserved them.
+        self._released_tables |= written_tables
         if self._format > 1:
             self._write_deletions(accepted, types_by_table, version)
         self.memory = types_by_table if self._format == 1 else {"Tables": types_by_table, "Version": version}

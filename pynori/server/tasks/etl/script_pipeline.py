@@ -49,7 +49,7 @@ def check_channel(site: Site, target_class: type[Target], task: Definition, conn
 async def refuse_other_data(
     site: Site, target_class: type[Target], task: Definition, string: Definition, must_exist: bool
 ) -> None:
-    """Raise Conflict at once if a task that is being defined could not claim its target.
+    """Raise Conflict at once if a task that is being defined could not claim its target, or would read its own output.
 
     Nothing depends on this, since the task checks again before it writes. So a target that is down or slow passes.
 
@@ -63,6 +63,7 @@ async def refuse_other_data(
             string,
             site.folders,
             site.state.tls,
+            node_urls=_node_urls(site),
             read_owned=lambda: task.get(OWNED),
         )
         target = target_class(setting)
@@ -86,6 +87,11 @@ async def refuse_other_data(
         finally:
             claims.add_done_callback(lambda done: done.cancelled() or done.exception())
             connection.abandon(OperationCanceled("the check of the target has ended"))
+
+
+def _node_urls(site: Site) -> tuple[str, ...]:
+    """Return the URLs of the cluster's nodes, in the order of their tags."""
+    return tuple(url for _, url in sorted(site.state.node_urls(site.state.url).items()))
 
 
 def _first_entries(target: Target) -> list[Entry]:
@@ -131,6 +137,7 @@ class ScriptPipeline(Pipeline):
             site.state.tls,
             identity,
             read_owned=self.read_owned,
+            database_id=site.database_id,
         )
         self.target_class = target_class
         unopened_target = target_class(self.setting)
@@ -252,9 +259,8 @@ class ScriptPipeline(Pipeline):
         return stalls + self._outbox.problems() + super().problems()
 
     def _create_target(self) -> Target:
-        state = self.site.state
-        urls = tuple(url for _, url in sorted(state.node_urls(state.url).items()))
-        return self.target_class(replace(self.setting, url=urls[0], node_urls=urls, tls=state.tls))
+        urls = _node_urls(self.site)
+        return self.target_class(replace(self.setting, url=urls[0], node_urls=urls, tls=self.site.state.tls))
 
     def _skip_sent_changes(
         self, stored: Position, snapshot: DocumentSnapshot, held_etag: int
