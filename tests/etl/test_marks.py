@@ -8,7 +8,8 @@ import pytest
 from pynori.cli import exit_codes
 from tests.etl.conftest import Db
 from tests.etl.test_documents import carried, feed, give_everything, intercept, target  # noqa: F401
-from tests.etl.test_ownership import etl
+from tests.etl.test_ownership import etl, restored_without_secrets  # noqa: F401
+from tests.system.e2e.conftest import command_line  # noqa: F401
 from tests.waiting import wait_until
 
 LINES = "loadToOrders({}); for (const n of this.lines) loadToLines({ n })"
@@ -175,3 +176,12 @@ def test_shards_share_the_mark_and_a_sharded_target_is_guarded(server):
         db.put("orders/9", lines=[])
         db.settle()
         assert sharded.documents()["orders/9"] == {"by": "target"}
+
+
+def test_a_restored_task_keeps_its_mark(db, copy, restored_without_secrets):  # noqa: F811
+    with restored_without_secrets(db) as restored:
+        assert etl(restored, "update", "--to", copy.url).exit_code == 0
+        restored.put("orders/1", by="restored")
+        assert etl(restored, "enable").exit_code == 0
+        restored.settle()
+        assert copy.documents() == {"orders/1": {"by": "restored"}} and not restored.failures()
