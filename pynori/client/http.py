@@ -146,8 +146,11 @@ class HttpClient:
     def _check_build(self) -> None:
         """Ask what the server is, and raise ProtocolMismatch if it is Pynori with another protocol number."""
         connection, fields = self._ask("GET", BUILD_PATH, None, JSON)
-        check_response(self.url, fields)
-        check_build(self.url, self._content(connection, BUILD_PATH))
+        has_number = check_response(self.url, fields)
+        content = self._content(connection, BUILD_PATH)
+        if connection.status >= 500 and not has_number:  # An overloaded server, or a proxy, has not said what it is.
+            raise _failure(connection.status, content, fields.get(CODE_FIELD.lower(), ""))
+        check_build(self.url, content)
         self._is_accepted = True
 
     def _ask(

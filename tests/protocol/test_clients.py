@@ -28,6 +28,7 @@ class Stranger(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.build: dict[str, Any] = {"PynoriVersion": "0.0.7"}
+        self.build_status = 200
         self.fields: dict[str, str] = {}
         self.writes: list[str] = []
 
@@ -39,7 +40,7 @@ class Handler(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         status, value = 200, {"Nodes": [{"Url": self.server.url}], "Etag": 1, "ClusterId": "id"}
         if self.path == "/build/version":
-            value = self.server.build
+            status, value = self.server.build_status, self.server.build
         elif self.headers.get("Pynori-Cluster", "id") != "id":
             status = 503
         elif self.command != "GET":
@@ -110,6 +111,14 @@ def test_the_client_of_commands_and_etl_refuses_pynori_and_accepts_ravendb(stran
         stranger.build = {"ProductVersion": "7.2"}
         client.request(method, "/admin/databases")
     assert len(stranger.writes) == (method != "GET")
+
+
+def test_a_server_that_cannot_say_what_it_is_gets_no_write(stranger: Stranger) -> None:
+    stranger.build = {}
+    stranger.build_status = 503
+    with HttpClient(stranger.url) as client, pytest.raises(RequestFailed) as raised:
+        client.request("PUT", "/admin/databases")
+    assert raised.value.status == 503 and stranger.writes == []
 
 
 def test_a_server_refuses_a_client_with_another_number(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
