@@ -10,14 +10,16 @@ from __future__ import annotations
 
 import hashlib
 import itertools
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 
 from pynori.cdc.definition import Column
 from pynori.cdc.keys import shortest, spellings
 from pynori.cdc.mapping import (
     MARK,
     Body,
+    Census,
     Change,
+    IdTaken,
     Key,
     Keys,
     MappedTable,
@@ -40,6 +42,7 @@ FOREIGN = "a document of the application has its id. Delete that, or discard thi
 OF_OTHER_SINK = "a document of another CDC sink has its id. Delete that, or run `pynori etl update --replace`."
 _SPELLINGS_MAX = 500  # How many spellings of one key are tried. This is enough for two columns.
 
+_RowKeys = dict[MappedTable, dict[Keys, Key]]  # the keys of embedded rows, by `_identity`
 Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
 
 
@@ -62,7 +65,7 @@ class Assembly:
         self._space = space
         self._fetch = fetch
         self._state = state
-        self._former_columns: dict[MappedTable, list[Column]] = {}  # A cache for `_remove_former_columns`.
+        self._former_columns: dict[MappedTable, list[Column]] = {}  # A cache for `_former_columns_of`.
         self._is_repeat = is_repeat
         self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         # The tables, with the keys of documents, in which an insert met an existing row with the same key.
@@ -124,10 +127,10 @@ class Assembly:
         table = change.table
         draft, obstacle = self._document(table, keys[0], change.is_load)
         if obstacle:
-            raise RowFailed(obstacle)
+            raise (IdTaken if obstacle in (FOREIGN, OF_OTHER_SINK) else RowFailed)(obstacle)
         old = draft.body
         if old is not None and not table.owns(old) and not _may_take_over(change):
-            raise RowFailed(_why_foreign(old))
+            raise IdTaken(_why_foreign(old))
         old_json = encode(old if table.definition.patch else None)
         values = self._complete_values(change, keys, is_new=old is None)
         if old is None:
@@ -140,23 +143,15 @@ class Assembly:
             self._note_contest(change, keys)
             if change.is_load:
                 self._remove_former_columns(draft, old, table, keys)
-                self._clear_embedded(draft, old, table)
+                if table.has_embedded_scripts:
+                    _start_over(draft, old, table)
             old.update(table.fields(values))
             old["@metadata"][MARK] = table.definition.mark
+        if change.census is not None and draft.body is not None:
+            self._remove_items_without_rows(draft, draft.body, table, keys, _by_identity(change.census))
+        elif change.is_load and old is not None and table.children and not table.has_embedded_scripts:
+            self.to_refresh.add((table, keys[0]))
         self._finish(draft, table, keys, values, old_json)
-
-    def _clear_embedded(self, draft: Draft, body: Body, root: MappedTable) -> None:
-        """Empty the embedded rows of a document before they are loaded again.
-
-        If they have scripts, the document's other properties go too, since they may hold totals of those scripts.
-        """
-        if any(table.definition.patch for table in root.walk() if table is not root):
-            for name in body.keys() - {"@metadata", *(child.name for child in root.children)}:
-                del body[name]
-        for child in root.children:
-            if not child.definition.on_delete.ignore_deletes or child.name not in body:
-                body[child.name] = child.empty()
-                draft.attachments |= dict.fromkeys(draft.attachment_names(f"{child.name}/"))
 
     def _delete_root(self, change: Change, keys: Keys) -> None:
         """Delete the document of a root row, as its table's `on_delete` allows. Embedded rows go to a stand-in."""
@@ -182,6 +177,38 @@ class Assembly:
             draft.delete()
 
     # ---- items
+
+    def _remove_items_without_rows(
+        self, draft: Draft, parent: Body, above: MappedTable, keys: Keys, rows: _RowKeys
+    ) -> None:
+        """Leave one item for each row of the census below a loaded row, at all depths. The rows are merged in later."""
+        for table in above.children:
+            kept: dict[Key, Body] = {}
+            self._follow_mapping(parent, table)
+            if table.definition.on_delete.ignore_deletes:
+                parent.setdefault(table.name, table.empty())
+                kept = {table.key_of(item, keys): item for item in table.items(parent)}
+            else:
+                for item in table.items(parent):
+                    if (key := rows[table].get(_identity(table, (*keys, table.key_of(item, keys))))) is not None:
+                        kept.setdefault(key, item)
+                parent[table.name] = _container(table, kept)
+                _keep_attachments(draft, table, keys, kept)
+            for key, item in kept.items():
+                self._remove_items_without_rows(draft, item, table, (*keys, key), rows)
+
+    def _follow_mapping(self, parent: Body, table: MappedTable) -> None:
+        """Make stored items recognizable after their map has become an array, or a key's property has another name."""
+        value = parent.get(table.name)
+        is_map = isinstance(value, dict) and all(isinstance(item, dict) for item in value.values())
+        if is_map and table.definition.type == "Array":
+            parent[table.name] = list(parent[table.name].values())
+        for former in self._former_columns_of(table):
+            if former.type == "Default" and former.column in table.definition.primary_key_columns:
+                name = table.key_properties[table.definition.primary_key_columns.index(former.column)]
+                for item in table.items(parent):
+                    if former.name in item:
+                        item[name] = item.pop(former.name)
 
     def _as_stored(self, table: MappedTable, keys: Keys) -> Keys:
         """Return the keys with each ancestor's key spelt as it is stored, or in its shortest form if it is missing."""
@@ -233,6 +260,8 @@ class Assembly:
             other_key = table.key_of(item, keys[:-1])
             if table.definition.type != "Value":
                 raise RowFailed(f"the item {encode(other_key).decode()} has its key. Set 'CaseSensitiveKeys'.")
+            if change.is_load and not table.definition.on_delete.ignore_deletes and _has_own_data(table, item):
+                return  # The census has found a row for that item too, and a value can show only one.
             self._remove(draft, parent, table, (*keys[:-1], other_key), item, frozenset())
             item = None
         values = self._complete_values(change, keys, is_new=item is None)
@@ -331,15 +360,18 @@ class Assembly:
             self.contested.add((change.table, keys[0]))
 
     def _remove_former_columns(self, draft: Draft, item: Body, table: MappedTable, keys: Keys) -> None:
-        """Remove the properties and attachments of columns that `OtherColumns` once mapped, and that are gone."""
-        if table not in self._former_columns:
-            known = self._state.collections[table.collection].other_columns_of(table.path)
-            self._former_columns[table] = [column for column in known if not table.writes_to(column)]
-        for column in self._former_columns[table]:
+        """Remove the properties and attachments of tracked columns that are no longer mapped."""
+        for column in self._former_columns_of(table):
             if column.type == "Attachment":
                 draft.attachments[attachment_prefix(table, keys) + column.name] = None
             else:
                 item.pop(column.name, None)
+
+    def _former_columns_of(self, table: MappedTable) -> list[Column]:
+        if table not in self._former_columns:
+            known = self._state.collections[table.collection].other_columns_of(table.path)
+            self._former_columns[table] = [column for column in known if not table.writes_to(column)]
+        return self._former_columns[table]
 
     def _complete_values(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
         """Return the values of a change, with missing columns read from the source unless the document has them."""
@@ -433,6 +465,51 @@ def _is_same(table: MappedTable, item: Body, keys: Keys) -> bool:
     """Return whether a stored item has the key of a row, in any spelling that PostgreSQL takes for equal."""
     stored = table.key_of(item, keys[:-1])
     return stored == keys[-1] or normal_key(table, stored) == normal_key(table, keys[-1])
+
+
+def _identity(table: MappedTable, keys: Keys) -> Keys:
+    """Return what an embedded row has in common with the item that an update of it would find."""
+    ancestors = map(normal_key, table.chain[:-1], keys)
+    return (*ancestors, keys[-1] if table.has_free_scale else normal_key(table, keys[-1]))
+
+
+def _by_identity(census: Census) -> _RowKeys:
+    return {table: {_identity(table, keys): keys[-1] for keys in places} for table, places in census.items()}
+
+
+def _container(table: MappedTable, items: dict[Key, Body]) -> list[Body] | Body | None:
+    """Return the value of an embedded table's property that holds these items."""
+    if table.definition.type == "Map":
+        return {",".join(key): item for key, item in items.items()}
+    return list(items.values()) if table.definition.type == "Array" else next(iter(items.values()), None)
+
+
+def _keep_attachments(draft: Draft, table: MappedTable, parent_keys: Keys, kept: Iterable[Key]) -> None:
+    """Delete the attachments of a parent's items of a table, except those of the items with the `kept` keys."""
+    if not draft.stored_attachments and not draft.attachments:
+        return
+    start = f"{attachment_prefix(table.chain[-2], parent_keys)}{table.name}/"
+    prefixes = {lower(attachment_prefix(table, (*parent_keys, key))) for key in kept}
+    for name in draft.attachment_names(start):
+        folders = [lower(name[: end + 1]) for end in range(len(start), len(name)) if name[end] == "/"]
+        if folders and prefixes.isdisjoint(folders):
+            draft.attachments[name] = None
+
+
+def _start_over(draft: Draft, body: Body, root: MappedTable) -> None:
+    """Empty a document that is loaded again, since any property may hold a total of its embedded tables' scripts."""
+    for name in body.keys() - {"@metadata", *(child.name for child in root.children)}:
+        del body[name]
+    for child in root.children:
+        if not child.definition.on_delete.ignore_deletes or child.name not in body:
+            body[child.name] = child.empty()
+            draft.attachments |= dict.fromkeys(draft.attachment_names(f"{child.name}/"))
+
+
+def _has_own_data(table: MappedTable, item: Body) -> bool:
+    """Return whether an item, or one within it, has a property that is not mapped."""
+    nested = (_has_own_data(child, inner) for child in table.children for inner in child.items(item))
+    return not item.keys() <= set(table.mapped_names()) or any(nested)
 
 
 def _slot(table: MappedTable, key: Key) -> str:

@@ -199,6 +199,9 @@ class Capture:
         before: the stored state that the new one replaces, if there is any.
         """
         plan, writer = self._plan, self._writer
+        if before is not None and before.generation == plan.generation:  # Nobody has asked for this load.
+            for root in roots:
+                validity.check_reload(writer, before, root)
         writer.call(writer.surroundings.register_slot())
         self._set_up(session, plan_setup(session, roots, plan.names.publication))
         is_replaced = (plan.is_reset and not plan.has_run) or (before is not None and not before.slot_name)
@@ -318,6 +321,7 @@ class Capture:
                 continue
             has_tables = all(loader.names[table] in state.tables for table in root.walk())
             if collection.digest != root.digest() or not has_tables:
+                validity.check_reload(writer, state, root)
                 validity.invalidate(writer, root, "its mapping or its tables have changed")
                 continue
             if any(root in step.roots for step in setup.steps):

@@ -7,7 +7,7 @@ single documents again with all their rows. Rows are read in *pieces*: batches t
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import NamedTuple
@@ -15,7 +15,8 @@ from typing import NamedTuple
 from pynori import limits
 from pynori.cdc import plain
 from pynori.cdc.assembly import orphans_prefix
-from pynori.cdc.catalog import SourceChanged, json_text
+from pynori.cdc.catalog import SourceChanged
+from pynori.cdc.census import census_of, rewritten, select_with_census
 from pynori.cdc.holdings import Mark
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, RowFailed, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
@@ -31,12 +32,6 @@ from pynori.sql.postgresql import Session
 READ_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
 ROW_SECURITY_ADVICE = "Give the task's user BYPASSRLS, or connect as a user to whom no policy applies."
 ROW_GONE = "it was deleted at the source while its document waited to be written, so its last values may be missing"
-# This finds a table that was rewritten after the snapshot: `relfilenode` is read from the snapshot, while
-# pg_relation_filenode() returns the current value.
-_REWRITTEN = """
-SELECT oid FROM pg_class WHERE oid = ANY(ARRAY(SELECT json_array_elements_text($1)::oid))
-AND relfilenode <> COALESCE(pg_relation_filenode(oid), 0) LIMIT 1
-"""
 # Plain rows (see plain.py) are read this many batches at a time. They are so cheap to convert that handing a commit to
 # the event loop would cost more than one batch of them.
 _PLAIN_BATCH_COUNT = 3
@@ -151,7 +146,7 @@ class Loader:
         ids = {to_lower(document_id(root.collection, key)) for key in keys}
         is_ambiguous = root.has_free_scale or len(ids) < len(keys)
         for table in root.walk():
-            pieces = self._read(table, among(self._session, table, keys))
+            pieces = self._read_among(table, keys)
             rows = [change for piece in pieces for change in _changes(table, piece)]
             for change in rows:
                 key = keys[0] if len(keys) == 1 else table.root_key(change.values)
@@ -200,7 +195,7 @@ class Loader:
             return
         keys_with_rows: set[Key | None] = set()
         for table in root.walk():
-            for piece in self._read(table, among(self._session, table, keys)):
+            for piece in self._read_among(table, keys):
                 changes = _changes(table, piece)
                 keys_with_rows.update(root.key(change.values, root.places[0]) for change in changes if table is root)
                 self._writer.write(changes)
@@ -237,7 +232,7 @@ class Loader:
         A table that was rewritten after the snapshot looks empty in it. The next run goes on in a newer snapshot.
         """
         self._session.query(table.select(table.place_columns, "true") + " LIMIT 0", patient=True)
-        if self._session.value(_REWRITTEN, json_text([member.oid for member in table.source.members])):
+        if self._session.query(f"SELECT 1 WHERE {rewritten(table)}"):
             raise SourceChanged
 
     def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
@@ -305,16 +300,27 @@ class Loader:
             keys = (key_of_document(root, id, body) for id, body in own)
             yield [key for key in keys if key]
 
-    def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:
-        """Read the rows that meet a condition in pieces, each of which is a list of columns.
+    def _read_among(self, table: MappedTable, keys: list[Key]) -> Iterator[Piece]:
+        """Read a table's rows of the documents with these keys."""
+        return self._read(table, lambda member: among(self._session, member, keys), _needs_census(table))
+
+    def _read(
+        self, table: MappedTable, condition_of: Callable[[MappedTable], str], has_census: bool, batch_count: int = 1
+    ) -> Iterator[Piece]:
+        """Read the rows that meet a condition in pieces, each of which is a list of columns. A census comes last.
 
         The rows are sorted by their keys, root first, so that a document is written once for each embedded table.
         """
-        parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
-        statement = table.select(table.read_columns, " AND ".join([condition, *parents]))
-        statement += f" ORDER BY {sql_names(table.place_columns)}"
+        column_count = len(table.read_columns)
+        if has_census:
+            statement = select_with_census(table, condition_of)
+            column_count += len(list(table.walk())) - 1
+        else:
+            parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
+            statement = table.select(table.read_columns, " AND ".join([condition_of(table), *parents]))
+            statement += f" ORDER BY {sql_names(table.place_columns)}"
         rows_max = batch_count * limits.CDC_BATCH_ROWS_MAX
-        return self._session.copy(statement, len(table.read_columns), rows_max, limits.CDC_BATCH_SIZE_BYTES)
+        return self._session.copy(statement, column_count, rows_max, limits.CDC_BATCH_SIZE_BYTES)
 
     def _load_table(self, table: MappedTable, progress: TableState) -> None:
         """Load a table from where `progress` stands. The next piece is converted while the last one is committed."""
@@ -326,9 +332,17 @@ class Loader:
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
         # If a part of a commit can be lost, the state must list the commit's keys, which only `Writer.write` does.
         is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts
+        has_census = _needs_census(table) and writer.holdings.count(f"{table.collection}/", 1) > 0
+        if has_census:
+            for member in table.walk():
+                check_row_security(member)
         running: _RunningCommit | None = None
-        for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):
-            batch = plain.new_documents(table, piece) if is_plain and table.parent is None else None
+        batch_count = _PLAIN_BATCH_COUNT if is_plain else 1
+        for piece in self._read(
+            table, lambda member: condition if member is table else "true", has_census, batch_count
+        ):
+            row_columns = piece[: len(table.read_columns)]
+            batch = plain.new_documents(table, row_columns) if is_plain and table.parent is None else None
             items = plain.new_items(table, piece) if is_plain and table.parent is not None else None
             self._settle(table, progress, running)
             running = None
@@ -394,8 +408,22 @@ def check_row_security(table: MappedTable) -> None:
 
 
 def _changes(table: MappedTable, piece: Piece, *, is_table_load: bool = False) -> list[Change]:
-    rows = (dict(zip(table.read_columns, row, strict=True)) for row in zip(*piece, strict=True))
-    return [Change(table, values, is_load=True, is_table_load=is_table_load) for values in rows]
+    width = len(table.read_columns)
+    return [
+        Change(
+            table,
+            dict(zip(table.read_columns, row, strict=False)),
+            is_load=True,
+            is_table_load=is_table_load,
+            census=census_of(table, row[width:]) if len(row) > width else None,
+        )
+        for row in zip(*piece, strict=True)
+    ]
+
+
+def _needs_census(table: MappedTable) -> bool:
+    """Return whether the load of a table's row keeps items of its document, if that exists."""
+    return table.parent is None and bool(table.children) and not table.has_embedded_scripts
 
 
 def _advance(table: MappedTable, progress: TableState, piece: Piece, count: int) -> None:

@@ -33,6 +33,7 @@ Key = tuple[str, ...]
 Keys = tuple[Key, ...]
 Values = dict[str, str | None]  # by column, as PostgreSQL prints them
 Body = dict[str, Any]
+Census = dict["MappedTable", list[Keys]]  # the places of the embedded rows of a document (`census.py`)
 Casts = tuple[Cast | None, ...]  # one for each column of a key
 
 encode = msgspec.json.Encoder().encode
@@ -48,6 +49,14 @@ class RowFailed(Exception):
     """A row cannot be applied. The message says why."""
 
 
+class ScriptFailed(RowFailed):
+    """A script has failed for a row, or has asked for a write that is not possible."""
+
+
+class IdTaken(RowFailed):
+    """The document with a row's id belongs to the application or to another sink."""
+
+
 @dataclass(slots=True)
 class Change:
     """One inserted, updated or deleted row, which `Assembly` applies to the documents."""
@@ -58,6 +67,7 @@ class Change:
     is_delete: bool = False
     is_load: bool = False  # the row comes from a load, so the embedded rows of its document follow
     is_table_load: bool = False  # that load is of the whole table, so nothing says that the row has had a document
+    census: Census | None = None  # of a loaded root row, unless the load expected no document
     is_move: bool = False  # one half of an update that has changed the place
     is_new: bool = False  # the row did not have this place before
     is_incomplete: bool = False  # what `values` lacks may have changed
@@ -111,7 +121,7 @@ class MappedTable:
             if column.type != "Attachment"
         ]
         names = {declared.column: declared.name for declared in definition.columns if declared.type == "Default"}
-        self._key_properties = [names[column] for column in definition.primary_key_columns]
+        self.key_properties = [names[column] for column in definition.primary_key_columns]
         # Whether keys that differ only in case belong to the same row.
         self.is_caseless = all(
             self.types[declared].name in _CASELESS_TYPES for declared in definition.primary_key_columns
@@ -137,6 +147,10 @@ class MappedTable:
         self._inherited_parts = self._find_inherited_parts()
         self.link_casts: dict[str, Casts] = {}  # the same for linked tables, by the link's property
         self.children = [MappedTable(declared, self, sources, types) for declared in definition.embedded_tables]
+        # Whether a script of a table below this one may keep totals, which a load has to start from zero.
+        self.has_embedded_scripts: bool = any(
+            child.definition.patch or child.has_embedded_scripts for child in self.children
+        )
 
     def walk(self) -> Iterator[MappedTable]:
         """Yield this table and all that are embedded in it, parents first."""
@@ -259,7 +273,7 @@ class MappedTable:
 
     def _key_values(self, item: Body, ancestor_keys: Keys) -> list[Any]:
         """Return the values of an item's key properties, with missing ones taken from its ancestors' keys."""
-        values = [item.get(name) for name in self._key_properties]
+        values = [item.get(name) for name in self.key_properties]
         if not ancestor_keys:
             return values
         for index, (level, position) in self._inherited_parts.items():
@@ -271,6 +285,15 @@ class MappedTable:
         """Return the properties that the task writes for a row."""
         links = [link.property_name for link in self.definition.linked_tables]
         return [*(name for _, name, _ in self.properties), *links, *(child.name for child in self.children)]
+
+    def tracked_columns(self) -> list[Column]:
+        """Return what a load removes again once it is no longer mapped. A link or an embedded table has no column.
+
+        The properties of a root table without `OtherColumns` stay.
+        """
+        if self.parent is None and self.definition.other_columns == "Ignore":
+            return []
+        return [*self.columns, *(Column("", name) for name in self.mapped_names()[len(self.properties) :])]
 
     def writes_to(self, column: Column) -> bool:
         """Return whether the task writes the property or the attachment to which some column is mapped."""

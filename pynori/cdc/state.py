@@ -39,7 +39,7 @@ class CollectionState(msgspec.Struct, rename="pascal"):
     fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
     # A warning that the collection may be stale: `Sparing.discards` at the time of the warning, and its reason.
     staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET
-    # By the path of a table, the columns that its `OtherColumns` maps, and former ones that documents may still hold.
+    # By the path of a table, its `tracked_columns`, and former ones that documents may still hold.
     other_columns: dict[str, list[Column]] | msgspec.UnsetType = msgspec.UNSET
 
     def other_columns_of(self, path: str) -> list[Column]:

@@ -13,7 +13,8 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from pynori_core.documents import Batch
 
 from pynori import limits
-from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
+from pynori.cdc.assembly import ORPHANS, PLACE, attachment_prefix, orphans_prefix
+from pynori.cdc.definition import Column
 from pynori.cdc.holdings import Holdings, Mark
 from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, key_parts_in, mark_of
 from pynori.cdc.state import state_id
@@ -38,6 +39,33 @@ def find_foreign(holdings: Holdings, collection: str, marks: Container[str | Non
     """Return the id of a document that could be in the way of a row, and has none of these marks."""
     pages = documents(holdings, f"{collection}/")
     return next((id for page in pages for id, body in page if mark_of(body) not in marks), None)
+
+
+def find_occupied(holdings: Holdings, table: MappedTable, columns: Sequence[Column]) -> tuple[str, Column] | None:
+    """Return the id of a document that has a value where one of a table's columns would go, and that column."""
+    for id, body in itertools.chain.from_iterable(documents(holdings, f"{table.collection}/")):
+        if mark_of(body) not in (None, table.root.definition.mark):
+            continue
+        attachments = {lower(attachment["Name"]) for attachment in body["@metadata"].get("@attachments", ())}
+        for (keys, item), column in itertools.product(_rows(table, id, body), columns):
+            if column.type == "Attachment":
+                if lower(attachment_prefix(table, keys) + column.name) in attachments:
+                    return id, column
+            elif item.get(column.name) is not None:
+                return id, column
+    return None
+
+
+def find_addition(holdings: Holdings, root: MappedTable, names: dict[MappedTable, set[str]]) -> tuple[str, str] | None:
+    """Return the id of a document of the task and a property in it that is not among the `names` of its table."""
+    for id, body in itertools.chain.from_iterable(documents(holdings, f"{root.collection}/")):
+        if mark_of(body) not in (None, root.definition.mark):
+            continue
+        for table in root.walk():
+            for _, item in _rows(table, id, body):
+                if additions := item.keys() - names[table] - {"@metadata"}:
+                    return id, min(additions)
+    return None
 
 
 def key_in_id(root: MappedTable, id: str) -> Key:
@@ -90,7 +118,7 @@ def truncate(writer: Writer, root: MappedTable, oids: set[int], has_row: Callabl
                 if unmarked_key and table is root:
                     kept_id = id
                 elif not unmarked_key or has_row(root, unmarked_key):
-                    places += _places(table, id, body)
+                    places += (keys for keys, _ in _rows(table, id, body))
             writer.write([Change(table, {}, keys, is_delete=True, dropped=dropped) for keys in places])
     return kept_id
 
@@ -144,8 +172,8 @@ def _is_in_collection_of(root: MappedTable, body: Body) -> bool:
     return lower(str(body.get("@metadata", {}).get("@collection"))) == lower(root.collection)
 
 
-def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
-    """Yield the `Keys` of each row of a table that a document or a stand-in holds."""
+def _rows(table: MappedTable, id: str, body: Body) -> Iterator[tuple[Keys, Body]]:
+    """Yield the `Keys` and the object of each row of a table that a document or a stand-in holds."""
     keys: Keys
     if id.startswith(ORPHANS):
         path, stored = body["@metadata"][PLACE]
@@ -160,4 +188,4 @@ def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
     rows = [(keys, body)]
     for member in table.chain[len(keys) :]:
         rows = [((*above, member.key_of(item, above)), item) for above, parent in rows for item in member.items(parent)]
-    yield from (keys for keys, _ in rows)
+    yield from rows

@@ -463,7 +463,7 @@ class Stream:
     def _warn_of_unrecognized(self, table: MappedTable, document_id: str) -> None:
         """Warn that a document has an item whose key a client has changed. The next commit stores the warning.
 
-        The document is not read again, since that would drop what others have added to it.
+        The document is not read again, since that would drop that item, with what others have added to it.
         """
         state = self._writer.state
         if not self._sparing.is_noted(state, table.root):

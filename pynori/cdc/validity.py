@@ -14,7 +14,10 @@ import msgspec
 from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
 from pynori.cdc.state import State
+from pynori.cdc.stored import find_addition, find_occupied
 from pynori.cdc.writer import Writer
+from pynori.errors import OperationFailed
+from pynori.js_syntax.facts import facts_of
 from pynori.runtime.reporting import log
 from pynori.sql.postgresql import Session
 from pynori.upgrade.cdc import why_stale_without_fingerprints
@@ -39,7 +42,7 @@ class Sparing:
         A skipped initial load allows documents without a row. With a patch of an embedded table, a load removes the
         properties that are not mapped.
         """
-        return self.skips_initial_load or any(table.definition.patch for table in root.walk() if table is not root)
+        return self.skips_initial_load or root.has_embedded_scripts
 
     def note(self, writer: Writer, root: MappedTable, reason: str) -> None:
         """Log and store the warning that a collection may be stale. It holds until `discards` changes."""
@@ -73,21 +76,56 @@ def why_stale(session: Session, writer: Writer, root: MappedTable, observations:
     return ""
 
 
+def check_reload(writer: Writer, state: State, root: MappedTable) -> None:
+    """Raise OperationFailed if a reload would start documents over that have properties of the application."""
+    if not root.has_embedded_scripts or root.collection not in state.collections:
+        return
+    scripts = (script for table in root.walk() for script in (table.definition.patch, table.definition.on_delete.patch))
+    assigned = facts_of(*scripts).assigned_properties
+    tracked = state.collections[root.collection].other_columns_of
+    names = {
+        table: {*table.mapped_names(), *assigned, *(column.name for column in tracked(table.path))}
+        for table in root.walk()
+    }
+    if addition := find_addition(writer.holdings, root, names):
+        id, name = addition
+        raise OperationFailed(
+            f"the collection '{root.collection}' has to be loaded again. Since an embedded table has a 'Patch', that "
+            f"removes the properties that are not mapped, such as '{name}' in '{id}'. Reset the task to allow it."
+        )
+
+
 def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations) -> bool:
     """Put into the state the fingerprints that later observations are compared with. Return whether they changed.
 
-    The columns that `OtherColumns` maps are added to those that the documents may hold.
+    The tracked columns are added to those that the documents may hold. Raises: OperationFailed.
     """
     collection = writer.state.collections[root.collection]
+    for table in root.walk():
+        _check_new_columns(writer, table)
     other_columns = {
-        table.path: list(dict.fromkeys([*collection.other_columns_of(table.path), *table.other_columns]))
+        table.path: list(dict.fromkeys([*collection.other_columns_of(table.path), *table.tracked_columns()]))
         for table in root.walk()
-        if table.definition.other_columns != "Ignore"
+        if table.tracked_columns()
     }
     collection.other_columns = other_columns or msgspec.UNSET
     before = collection.fingerprints
     collection.fingerprints = [observations[table].fingerprint() for table in root.walk()]
     return collection.fingerprints != before
+
+
+def _check_new_columns(writer: Writer, table: MappedTable) -> None:
+    """Raise OperationFailed if a column that `OtherColumns` maps for the first time would overwrite another's value."""
+    known = writer.state.collections[table.collection].other_columns_of(table.path)
+    written = {(column.name, column.type == "Attachment") for column in known}
+    new = [column for column in table.other_columns if (column.name, column.type == "Attachment") not in written]
+    if known and new and (occupied := find_occupied(writer.holdings, table, new)):
+        id, column = occupied
+        raise OperationFailed(
+            f"the new column '{column.column}' of '{table.source.title}' would overwrite '{column.name}' in documents "
+            f"such as '{id}'. Add the column to the table's 'Columns': with another 'Name' to keep both, or with this "
+            "one to overwrite."
+        )
 
 
 def forget_former_columns(writer: Writer, table: MappedTable) -> None:
@@ -96,7 +134,7 @@ def forget_former_columns(writer: Writer, table: MappedTable) -> None:
     unwritten = {failure.collection for failure in writer.failures.values()}
     unwritten.update(name for name, _ in [*writer.postponed, *writer.state.refreshing])
     if table.collection not in unwritten and collection.other_columns and table.path in collection.other_columns:
-        collection.other_columns[table.path] = table.other_columns
+        collection.other_columns[table.path] = table.tracked_columns()
 
 
 def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:

@@ -17,7 +17,7 @@ from pynori_core.documents import Batch, DocumentSnapshot, guid
 
 from pynori import limits
 from pynori.cdc.holdings import Content, Holdings
-from pynori.cdc.mapping import Body, RowFailed, decode, encode
+from pynori.cdc.mapping import Body, RowFailed, ScriptFailed, decode, encode
 from pynori.documents.attachments import delete_attachment
 from pynori.documents.kinds import ExtensionCommand, Flag
 from pynori.documents.patch import PatchScript, patch_realm
@@ -104,10 +104,10 @@ class Workspace:
                 self._extension_commands.append(ordered(write))
                 continue
             if not can_be_stored(write.id):
-                raise RowFailed(f"the script cannot write a document with the id '{write.id}'")
+                raise ScriptFailed(f"the script cannot write a document with the id '{write.id}'")
             other = self.get(write.id)
             if write.expected_change_vector not in (None, other.change_vector):
-                raise RowFailed(f"the script expects another change vector of '{write.id}'")
+                raise ScriptFailed(f"the script expects another change vector of '{write.id}'")
             if write.kind == "del":
                 other.delete()
             else:
@@ -186,13 +186,13 @@ class Workspace:
                     load = partial(self._load, snapshot)
                     (outcome,) = call_all(database.scripts, program, [script_input], load, database.value_of)
             except (JavaScriptError, msgspec.DecodeError) as error:
-                raise RowFailed(f"the script failed: {error}") from None
+                raise ScriptFailed(f"the script failed: {error}") from None
             if isinstance(outcome, JavaScriptError):
-                raise RowFailed(f"the script failed: {outcome}")
+                raise ScriptFailed(f"the script failed: {outcome}")
             self._last_number = number + len(outcome.made) - 1
             if all(self.get(id).body is None for id in outcome.made):
                 return outcome
-        raise RowFailed("the ids that the script generates are taken")
+        raise ScriptFailed("the ids that the script generates are taken")
 
     @with_our_errors
     def _load(self, snapshot: DocumentSnapshot, name: str) -> bytes | None:

@@ -16,9 +16,9 @@ import msgspec
 from pynori_core.documents import Batch
 
 from pynori import limits
-from pynori.cdc.assembly import FOREIGN, OF_OTHER_SINK, Assembly, Fetch
+from pynori.cdc.assembly import Assembly, Fetch
 from pynori.cdc.holdings import Content, Holdings
-from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
+from pynori.cdc.mapping import Change, IdTaken, Key, MappedTable, RowFailed, ScriptFailed, document_id
 from pynori.cdc.setup import Alteration
 from pynori.cdc.state import State, state_id
 from pynori.cdc.workspace import Workspace
@@ -53,11 +53,8 @@ class FailedRow:
     key: Key | None  # of its document
     error: str
     owner_id: str = ""  # The document that has its unique value. It is not stored, since each run retries all failures.
-
-    @property
-    def is_foreign(self) -> bool:
-        """Whether the document with the row's id is not the task's. Only this failure records that."""
-        return self.error.endswith((FOREIGN, OF_OTHER_SINK))
+    is_foreign: bool = False  # The document with the row's id is not the task's. Only this failure records that.
+    is_of_script: bool = False
 
 
 class TooManyFailures(Exception):
@@ -279,7 +276,7 @@ class Writer:
         """Let a retry of the failed rows take over the documents that were in their way."""
         self._foreign_ids.clear()
         self.failures = {
-            id: replace(failure, error=_TO_REPLACE) if failure.is_foreign else failure
+            id: replace(failure, error=_TO_REPLACE, is_foreign=False) if failure.is_foreign else failure
             for id, failure in self.failures.items()
         }
 
@@ -361,7 +358,9 @@ class Writer:
             id = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX]
             key = None
         owner_id = cause.document_id if _can_wait(cause, change) else ""
-        self.failures[id] = FailedRow(table.collection, key, error, owner_id)
+        self.failures[id] = FailedRow(
+            table.collection, key, error, owner_id, isinstance(cause, IdTaken), isinstance(cause, ScriptFailed)
+        )
         if self.failures[id].is_foreign:
             self._foreign_ids.add(lower(id))
 

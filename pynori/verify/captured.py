@@ -322,9 +322,8 @@ class CapturedComparison(Comparison):
         findings = list(islice(differences, 10))
         if not findings:
             return None
-        is_rebuilt = any(table.definition.patch for table in root.walk() if table is not root)
         obstacle = "with a script on an embedded table, the task would remove the properties that are not mapped"
-        return combined(findings)._replace(obstacle=obstacle if is_rebuilt else "")
+        return combined(findings)._replace(obstacle=obstacle if root.has_embedded_scripts else "")
 
     def _differences(
         self,

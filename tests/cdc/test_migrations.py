@@ -269,7 +269,8 @@ def test_keys_that_print_differently(target):
         [(1, 1), (2, 0)],
     )
     after("delete from c{0} where id = 2; insert into g{0} values (6, {child}, 1)", [(1, 2)])
-    after("update c{0} set j = '{{'; delete from g{0} where id = 6", [])  # read again, without the row
+    after("update c{0} set j = '{{'; delete from g{0} where id = 6", [(1, 1)])  # the failed row's item stays
+    target.becomes(lambda: len(target.failures()), len(KEYS))
     after("update c{0} set j = '3'", [(3, 1)])
     target.becomes(lambda: (target.failures(), target.statistics()["Orphans"]), ({}, 0))
     verification = CliRunner().invoke(command, ["verify", f"{target.url}/{target.name}", "legacy"])

@@ -65,12 +65,17 @@ def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, fact
         spoil_and_repair(db)  # The sink repairs some of it by itself, as it reads its last commit again after a split.
         target.holds("Orders/", documents_of(postgresql))
 
-        # A reload finds the documents without a row in all shards.
+        # A reload finds the documents and items without a row in all shards, and merges into the other items.
         target.switch(False)
-        target.sql("delete from lines where order_id > 10; delete from orders where id > 10")
+        for id in range(6, 11):
+            db.ask("PATCH", "/docs", {"Patch": {"Script": "this.lines[0].own = true"}}, id=f"Orders/{id}")
+        target.sql("delete from lines where order_id > 10 or id > 200; delete from orders where id > 10")
         db.ask("RESET", "/admin/etl", configurationName="legacy")
         target.switch(True)
-        target.holds("Orders/", documents_of(postgresql))
+        expected = documents_of(postgresql)
+        for id in range(6, 11):
+            expected[str(id)]["lines"][0]["own"] = True
+        target.holds("Orders/", expected)
         target.sql("truncate orders, lines")
         target.holds("Orders/", {})
         assert target.failures() == {}

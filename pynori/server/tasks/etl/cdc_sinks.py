@@ -58,6 +58,7 @@ STREAM_LOOK_S = 0.02
 
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
 _REPLACEMENTS = "Replacements"  # in a position: the `Replacement.count` that its failures were stored with
+_FOREIGN = "Foreign"  # in the origin of a failure: `FailedRow.is_foreign`
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
     "Compare with `pynori etl verify`. `pynori etl reset` removes the task's documents without a row, unless another "
@@ -195,8 +196,8 @@ class CdcSink(Pipeline):
         failed_at = {(failure.document_id, failure.error): failure.at for failure in before.failures}
         stored_failures = [
             Failure(
-                id, "Transformation" if "the script" in failure.error else "Load", failure.error,
-                failed_at.get((id, failure.error), now), [failure.collection, failure.key],
+                id, "Transformation" if failure.is_of_script else "Load", failure.error,
+                failed_at.get((id, failure.error), now), _origin(failure),
             )
             for id, failure in failures.items()
         ]  # fmt: skip
@@ -394,6 +395,13 @@ class CdcSink(Pipeline):
                 undo_harmful(session, self._source_names().publication, alterations)
 
 
+def _origin(failure: FailedRow) -> list[Any]:
+    return [failure.collection, failure.key, *([_FOREIGN] if failure.is_foreign else [])]
+
+
 def _failed_row(failure: Failure) -> FailedRow:
-    collection, key = failure.origin
-    return FailedRow(collection, key and tuple(key), failure.error)
+    collection, key, *flags = failure.origin
+    is_of_script = failure.step == "Transformation"
+    return FailedRow(
+        collection, key and tuple(key), failure.error, is_foreign=_FOREIGN in flags, is_of_script=is_of_script
+    )
