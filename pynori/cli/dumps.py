@@ -16,7 +16,12 @@ from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.keys import given_key, key_of, with_keys
-from pynori.cli.named_database import ending_on_errors, is_served_encrypted, requiring_whole_database
+from pynori.cli.named_database import (
+    ending_on_errors,
+    is_served_encrypted,
+    must_stay_unchanged,
+    requiring_whole_database,
+)
 from pynori.cli.server import server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
@@ -111,8 +116,10 @@ def folder_at(given: Mapping[str, Any], create: bool = False, only_reads: bool =
     from pynori.embed.dumps import opened_folder
 
     with ending_on_errors(), ExitStack() as stack:
+        key = key_of(given["folder"])
+        read_only = only_reads and must_stay_unchanged(given["folder"], key)
         with requiring_whole_database(only_reads):
-            folder = stack.enter_context(opened_folder(given["folder"], create, key_of(given["folder"])))
+            folder = stack.enter_context(opened_folder(given["folder"], create, key, read_only=read_only))
         yield folder
 
 

@@ -18,8 +18,10 @@ from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
 from pynori.client.backend import ServerBackend
 from pynori.client.http import HttpClient, with_query
-from pynori.runtime.files.folders import OneMemberWarning
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folders import DATA_FILE, OneMemberWarning
 from pynori.security.key_ring import is_encrypted
+from pynori.security.keys import Key
 
 CODES = {
     errors.NodesNotReachable: exit_codes.NOT_REACHABLE,
@@ -45,11 +47,22 @@ def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = F
                 cache="none",
                 topology_cache=False,
                 key=key,
+                read_only=only_reads and must_stay_unchanged(Path(place), key),
                 allow_partial=allow_partial,
                 **tls_keywords(),
             )
         with opened:
             yield opened
+
+
+def must_stay_unchanged(folder: Path, key: Key | None) -> bool:
+    """Return whether a command that only reads has to open a folder read-only, since it would otherwise upgrade it."""
+    if not filesystem.is_file(folder / DATA_FILE):
+        return False
+    from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+    from pynori.upgrade.documents import is_old_but_readable
+
+    return is_old_but_readable(folder, key)
 
 
 @contextmanager

@@ -52,24 +52,35 @@ class OpenFolder:
     """A database on an event loop of its own. Its methods block, and raise PynoriError."""
 
     def __init__(
-        self, thread: LoopThread, opened: AsyncExitStack, directory: Path, create: bool, key: Key | None
+        self,
+        thread: LoopThread,
+        opened: AsyncExitStack,
+        directory: Path,
+        create: bool,
+        key: Key | None,
+        read_only: bool,
     ) -> None:
         self._thread = thread
         self._opened = opened
         self._directory = directory
-        self.database = thread.run(self._open(directory, create, key))
-        self._definitions = FolderDefinitions(directory, self.database.id, key)
-        self._definitions.give_rules_to(self.database.enforce_unique)
-        self.on_loop(self._follow_configuration)
+        self.database = thread.run(self._open(directory, create, key, read_only))
+        self._definitions = FolderDefinitions(directory, self.database.id, key, read_only)
+        if not read_only:
+            self._definitions.give_rules_to(self.database.enforce_unique)
+            self.on_loop(self._follow_configuration)
 
-    async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
-        store = open_store(directory, create, key)
-        database = Database(store, directory, real_path(directory).name, DatabaseOptions(key=key), DeletionClock())
+    async def _open(self, directory: Path, create: bool, key: Key | None, read_only: bool) -> Database:
+        store = open_store(directory, create, key, read_only)
+        options = DatabaseOptions(key=key, read_only=read_only)
+        database = Database(store, directory, real_path(directory).name, options, DeletionClock())
         self._opened.push_async_callback(database.close)
         await database.tombstones.stop()  # Only `purging.py` knows who needs the tombstones of a folder.
         self._schemas = DatabaseSchemas(database)
         self._opened.push_async_callback(self._schemas.close)
-        await self._opened.enter_async_context(database.contents.unswept())
+        if read_only:
+            await database.contents.stop()
+        else:
+            await self._opened.enter_async_context(database.contents.unswept())
         return database
 
     async def _open_indexes(self) -> Indexes:
@@ -167,7 +178,9 @@ class _FolderTarget(CatalogTarget):
 
 
 @contextmanager
-def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iterator[OpenFolder]:
+def opened_folder(
+    directory: Path, create: bool, key: Key | None = None, *, read_only: bool = False
+) -> Iterator[OpenFolder]:
     """Open the database in a folder, and close it when the block ends. `key` is its encryption key. Raises
     PynoriError.
     """
@@ -176,7 +189,7 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
     with closing(LoopThread("dumps")) as thread:
         try:
             folder = opened.enter_context(closing(bind_folder(directory, create)))
-            yield OpenFolder(thread, opened, folder.path, create, key)
+            yield OpenFolder(thread, opened, folder.path, create, key, read_only)
         except DatabaseInUse as error:
             raise DatabaseInUse(f"another program has {directory} open. Stop it first.") from error
         except EngineError as error:

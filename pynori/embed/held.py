@@ -649,7 +649,10 @@ class Held(Backend):
 
         assert self._directory is not None
         if self._options.read_only and data_directory_of(self._directory) is not None:
-            raise ReadOnly("a backup of a server's folder may write to that server's state. Open it without read_only.")
+            raise ReadOnly(
+                "a backup of a server's folder may write to that server's state, so it cannot be read-only. If the "
+                "folder awaits an upgrade, back it up with the release that made it, or run `pynori upgrade` first."
+            )
         return back_up(self, self._directory, self.key, order).path
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:

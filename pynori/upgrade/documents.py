@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +10,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import TABLES_FORMAT_LATEST, DocumentStore
 
 from pynori.security.keys import Key
-from pynori.upgrade.steps import Step, Work, run_steps
+from pynori.upgrade.steps import Step, Work, pending_steps, run_steps
 
 _COMMIT_BYTES: Final = 262_144  # for a few pages, in the journal and in the data file
 _FORMAT_WITH_PRESENT_KEYS: Final = 4
@@ -29,6 +29,15 @@ DATABASE_STEPS: Final[tuple[Step[DocumentStore], ...]] = (
     # The engine has this one, in `documents/upgrade.pyx`, because its C interface opens databases without Python.
     Step("tables", _find_old_tables, DocumentStore.upgrade),
 )
+
+
+def is_old_but_readable(directory: Path, key: Key | None) -> bool:
+    """Return whether opening a folder for writing would run a step, although it can be read as it is."""
+    try:
+        with closing(DocumentStore.open(str(directory), "A", key=key, read_only=True)) as store:
+            return any(pending_steps(DATABASE_STEPS, store))
+    except EngineError:  # It is too old for that, or in use or damaged, which the caller's own opening reports.
+        return False
 
 
 def open_upgraded(

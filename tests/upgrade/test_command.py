@@ -209,6 +209,21 @@ def test_looking_at_a_folder_does_not_upgrade_it(tmp_path: Path) -> None:
     assert names_of(checked(folder)["steps"]) == ["tables"]
 
 
+@pytest.mark.parametrize("release", RELEASES)
+def test_commands_that_only_read_give_all_documents_and_upgrade_nothing(release: str, tmp_path: Path) -> None:
+    folder = unpack(release, tmp_path) / "folder"
+    before = contents(folder)
+    exported = run("export", "--folder", folder).stdout
+    assert run("query", folder, "from @all_docs", "--json").stdout.count('"@id"') > 0
+    run("export", "--folder", folder, "-o", tmp_path / "all.ravendbdump")
+    run("backup", folder, tmp_path / "backups")
+    run("copy", folder, tmp_path / "copied")
+    assert (contents(folder) == before) == (release != "preview")  # Its keys cannot be read as they are.
+    run("upgrade", folder)
+    assert run("export", "--folder", folder).stdout == exported
+    assert run("export", "--folder", tmp_path / "copied").stdout.count("\n") == exported.count("\n") > 0
+
+
 def tables_with(**fields: Any) -> dict[str, dict[str, Any]]:
     return {table: {} for table in SMALL_TABLES} | {"records": {"shop": {"DatabaseName": "Shop", **fields}}}
 

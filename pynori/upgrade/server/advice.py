@@ -82,6 +82,11 @@ def _advice_for_database(record: Record) -> Iterator[str]:
                 f"The replication task '{task.name}' of the encrypted database '{database}' will stop unless its "
                 f"target is encrypted too. Encrypt that, or have an operator set {UNENCRYPTED} in the task."
             )
+    for task in tasks_in_list(record.get("OlapEtls")):
+        yield (
+            f"The Parquet task '{task.name}' of database '{database}' will fail a document with a number that its "
+            "column would round. Round such numbers in the script, or declare the column as Double."
+        )
     for task in tasks_in_list(record.get(backups.LIST_NAME)):
         encryption = task.stored.get("BackupEncryptionSettings")
         mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
