@@ -13,6 +13,7 @@ from tests.system.e2e.conftest import command_line  # noqa: F401
 from tests.waiting import wait_until
 
 LINES = "loadToOrders({}); for (const n of this.lines) loadToLines({ n })"
+DELETE_LIKES = {"Type": "Delete", "CounterName": "Likes"}
 
 
 @pytest.fixture
@@ -185,3 +186,47 @@ def test_a_restored_task_keeps_its_mark(db, copy, restored_without_secrets):  # 
         assert etl(restored, "enable").exit_code == 0
         restored.settle()
         assert copy.documents() == {"orders/1": {"by": "restored"}} and not restored.failures()
+
+
+@pytest.mark.parametrize("then", ["put", "delete"])
+def test_deleted_extensions_and_their_documents_take_one_request(db, copy, intercept, then):  # noqa: F811
+    ids = ["orders/1", "orders/2", "orders/3"]
+    for id in ids:
+        db.put(id)
+        db.attach(id, "a.txt", b"a")
+        db.count(id, "Likes", 1)
+        db.append(id, "Heart", (1, 60))
+    db.settle()
+    batches = []
+    intercept(batches.append)
+    commands = [
+        command
+        for id in ids
+        for command in (
+            {"Type": "AttachmentDELETE", "Id": id, "Name": "a.txt"},
+            {"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [DELETE_LIKES]}},
+            {"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": "Heart", "Deletes": [{}]}},
+            {"Type": then.upper(), "Id": id, "Document": {"n": 2, "@metadata": {"@collection": "Orders"}}},
+        )
+    ]
+    db.call("POST", "/bulk_docs", {"Commands": commands})
+    db.settle()
+    assert len(batches) == 1 and copy.documents() == db.documents() and not db.failures()
+    assert [carried(copy, id) for id in ids] == [{} if then == "put" else None] * 3
+
+
+def test_a_write_between_the_lookup_and_a_deletion_of_an_attachment_is_kept(db, copy, intercept):  # noqa: F811
+    db.attach("orders/1", "a.txt", b"a")
+    db.settle()
+    raced_ids = ["orders/1"]
+    with contextlib.closing(Db(copy.server_url, copy.name, create=False).client) as client:
+
+        def race(body):
+            if raced_ids:
+                document = {"by": "target", "@metadata": {"@collection": "Orders"}}
+                client.call("PUT", f"/databases/{copy.name}/docs?id={raced_ids.pop()}", document)
+
+        intercept(race)
+        db.call("DELETE", "/attachments", id="orders/1", name="a.txt")
+        db.settle()
+    assert copy.documents() == {"orders/1": {"by": "target"}} and carried(copy, "orders/1") == {"a.txt": b"a"}

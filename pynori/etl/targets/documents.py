@@ -528,7 +528,7 @@ class DocumentTarget(HalvingTarget):
         races_left = _RACES_MAX
         while True:
             guard = self._guard_for(marks, pending)
-            commands = [guarded for change, command in pending for guarded in guard.commands_for(change, command)]
+            commands = guard.rewrite(pending)
             if guard.spared is not None and len(entries) > 1:
                 raise guard.spared
             try:

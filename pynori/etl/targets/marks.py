@@ -62,7 +62,8 @@ class Guard:
     """Rewrites the commands of one request, so that they change no foreign document.
 
     The first put or deletion of an id names the change vector that was seen, so the target refuses the request if
-    someone has written there since.
+    someone has written there since. A command for an extension changes that change vector, so it is held back until
+    after the put, and dropped by a deletion.
 
     heads: of those documents that the commands name, and that exist.
     heads_by_prefix: of all documents below each prefix that is deleted.
@@ -82,11 +83,17 @@ class Guard:
         self._surrendered = surrendered
         self._is_stored: dict[str, bool] = {}  # after the commands so far, for each lower-case id that they write
         self._put_ids: dict[str, list[str]] = defaultdict(list)  # so far, by the lower-case id up to its last slash
+        self._held: dict[str, list[Command]] = defaultdict(list)  # by lower-case id, those for extensions
         # Set if a deletion has spared what may be a copy whose mark was lost. The other commands can still be sent.
         self.spared: Refused | None = None
 
-    def commands_for(self, change: Change, command: Command) -> Sequence[Command]:
-        """Return what to send instead of a command. Raises Refused if it would write to a foreign document."""
+    def rewrite(self, pending: Iterable[tuple[Change, Command]]) -> list[Command]:
+        """Return what to send instead of the commands. Raises Refused if one would write to a foreign document."""
+        commands = [guarded for change, command in pending for guarded in self._commands_for(change, command)]
+        return commands + [command for held in self._held.values() for command in held]
+
+    def _commands_for(self, change: Change, command: Command) -> Sequence[Command]:
+        """Return what to send in the place of one command."""
         id = command["Id"]
         if command["Type"] == "DELETE":
             ids = [id]
@@ -100,12 +107,15 @@ class Guard:
                 raise Blocked(f"the target has '{head.id}' in the collection '{head.collection}'")
             raise Refused(f"the target has a document '{head.id}' that the task has not written. {ADVICE}")
         if command["Type"] != "PUT":  # An extension that comes before its document is sent again with that.
-            return [command] if self._is_stored.get(key, head is not None) else []
+            if head is not None:  # The request has not put or deleted the document so far.
+                self._held[key].append(command)
+                return []
+            return [command] if self._is_stored.get(key) else []
         if key not in self._is_stored:
             command = command | {"ChangeVector": "" if head is None else head.change_vector}
         self._is_stored[key] = True
         self._put_ids[key[: key.rfind("/") + 1]].append(id)
-        return [command]
+        return [command, *self._held.pop(key, ())]
 
     def _deletion(self, change: Change, id: str, expected: str | None) -> Command | None:
         """Return the command that deletes a document, or None if it is missing or foreign."""
@@ -122,6 +132,7 @@ class Guard:
                 self.spared = Refused(f"the target keeps '{head.id}', which the task has not written. {ADVICE}")
             return None
         self._is_stored[key] = False
+        self._held.pop(key, None)
         return delete_command(id) | {"ChangeVector": expected or head.change_vector}
 
     def _is_protected(self, change: Change, head: Head) -> bool:
