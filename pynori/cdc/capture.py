@@ -122,9 +122,7 @@ class Capture:
         for root in roots:
             self._load(loader, root)
         session.query("COMMIT")
-        roots = self._bind(session)  # as the setup has left them
-        if any(root.digest() != writer.state.collections[root.collection].digest for root in roots):
-            raise SourceChanged
+        roots = self._bind_again(session, roots)
         slots.enable_failover(replication, session, plan.names.slot)
         self._stream(session, replication, roots)
 
@@ -133,6 +131,18 @@ class Capture:
         roots = bind(session, self._plan.sink.enabled_tables)
         restricted = (table.source.title for root in roots for table in root.walk() if table.source.has_row_security)
         self.activity.restricted_tables = tuple(dict.fromkeys(restricted))
+        return roots
+
+    def _bind_again(self, session: Session, checked: Sequence[MappedTable]) -> list[MappedTable]:
+        """Bind the tables as the setup has left them, and raise SourceChanged unless they map what `checked` does.
+
+        Only the start of a run checks a mapping against the documents, so no other mapping may write.
+        """
+        roots = self._bind(session)
+        for root, before in zip(roots, checked, strict=True):
+            is_same = root.digest() == self._writer.state.collections[root.collection].digest
+            if not is_same or [table.columns for table in root.walk()] != [table.columns for table in before.walk()]:
+                raise SourceChanged
         return roots
 
     def _load(self, loader: Loader, root: MappedTable) -> None:

@@ -289,7 +289,7 @@ class MappedTable:
     def tracked_columns(self) -> list[Column]:
         """Return what a load removes again once it is no longer mapped. A link or an embedded table has no column.
 
-        The properties of a root table without `OtherColumns` stay.
+        What a root table maps without `OtherColumns` stays. What it has mapped with them earlier is in the state.
         """
         if self.parent is None and self.definition.other_columns == "Ignore":
             return []

@@ -17,6 +17,7 @@ from pynori_core.documents import Batch
 
 from pynori import limits
 from pynori.cdc.mapping import Body, Key, MappedTable, RowFailed, decode, document_id, encode
+from pynori.cdc.stored import key_in_id
 from pynori.documents.database import Database
 from pynori.sql.postgresql import Cells
 from pynori.sql.postgresql_types import json_column
@@ -72,7 +73,10 @@ def new_items(table: MappedTable, piece: Piece) -> Items | None:
 
 
 def with_items(database: Database, table: MappedTable, items: Items) -> Batch | None:
-    """Return a batch that appends the items to the arrays of their stored documents, or None."""
+    """Return a batch that appends the items to the arrays of their stored documents, or None if one may be there.
+
+    An array need not be empty, since most pieces begin within the last document of the piece before.
+    """
     with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.wide_snapshot()) as snapshot:
         batch = Batch()
         size_bytes = 0
@@ -89,7 +93,9 @@ def with_items(database: Database, table: MappedTable, items: Items) -> Batch | 
             if size_bytes > limits.CDC_BATCH_SIZE_BYTES:
                 return None
             if (stored_array := bytes(members.get(table.name, b"[]"))) != b"[]":
-                stored_keys = [table.key_of(item) for item in table.items({table.name: decode(stored_array)})]
+                root_key = key_in_id(table.root, id)  # An item may leave out the parts of its key that repeat this.
+                stored_items = table.items({table.name: decode(stored_array)})
+                stored_keys = [table.key_of(item, (root_key,)) for item in stored_items]
                 if not stored_array.startswith(b"[") or not stored_keys or _has_any(table, stored_keys, decode(added)):
                     return None
                 added = b"%b,%b" % (stored_array[:-1], added[1:])

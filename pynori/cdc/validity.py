@@ -104,9 +104,9 @@ def take_fingerprints(writer: Writer, root: MappedTable, observations: Observati
     for table in root.walk():
         _check_new_columns(writer, table)
     other_columns = {
-        table.path: list(dict.fromkeys([*collection.other_columns_of(table.path), *table.tracked_columns()]))
+        table.path: list(dict.fromkeys(columns))
         for table in root.walk()
-        if table.tracked_columns()
+        if (columns := [*collection.other_columns_of(table.path), *table.tracked_columns()])
     }
     collection.other_columns = other_columns or msgspec.UNSET
     before = collection.fingerprints

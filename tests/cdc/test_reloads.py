@@ -1,6 +1,7 @@
 """A load merges rows into the stored items as updates do, and removes only the items whose rows are gone."""
 
 import itertools
+from urllib.parse import quote
 
 import pytest
 
@@ -157,3 +158,19 @@ def test_with_an_embedded_script_only_a_reset_removes_what_the_application_has_a
         assert target.documents("Orders/")["2"]["lines"] == [{"id": 4, "o": 2, "own": True}]
         assert etl(target, "reset").exit_code == 0
     target.becomes(lambda: target.documents("Orders/")["2"], {"id": 2, "lines": [{"id": "4", "o": 2}], "count": 1})
+
+
+@pytest.mark.parametrize(("key_type", "key"), [("int", 1), ("text", "a/b")])
+def test_a_reload_finds_items_that_leave_out_the_key_of_their_parent(target, key_type, key):
+    target.sql(f"""create table orders (id {key_type} primary key); insert into orders values ('{key}');
+        create table lines (o {key_type}, no int, primary key (o, no));
+        insert into lines values ('{key}', 1), ('{key}', 2)""")
+    table = child("lines", "o no", "o", key="o no", CaseSensitiveKeys=True)  # so that the fast path loads it
+    start(target, root("orders", "id", EmbeddedTables=[table]))
+    (id,) = target.documents("Orders/")
+    with target.disabled():
+        patch(target, quote(f"Orders/{id}"), "for (const line of this.lines) { delete line.o; line.own = true }")
+        target.sql(f"insert into lines values ('{key}', 3)")
+        assert etl(target, "reset").exit_code == 0
+    lines = [{"o": key, "no": 1, "own": True}, {"o": key, "no": 2, "own": True}, {"o": key, "no": 3}]
+    target.holds("Orders/", {id: {"id": key, "lines": lines}})

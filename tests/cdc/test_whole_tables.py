@@ -1,11 +1,14 @@
 """A table that is mapped whole stays whole when its columns change, and `verify` names what it leaves out."""
 
+import itertools
 import json
 import urllib.request
 
 import pytest
 from click.testing import CliRunner
 
+from pynori.cdc.capture import Capture
+from pynori.cdc.streaming import Stream
 from pynori.cli.etl import command
 from tests.cdc.sinks import child, root
 
@@ -131,3 +134,47 @@ def test_capture_does_not_choose_between_two_foreign_keys(target):
     assert "must name each table once" in both.output
     assert capture(target, "--join", "transfers:payee=accounts").exit_code == 0
     target.becomes(lambda: target.documents("accounts/").get("2")["transfers"], [{"id": 7, "account": 1, "payee": 2}])
+
+
+@pytest.mark.parametrize(("table", "owner"), [("accounts", "this"), ("transfers", "this.transfers[0]")])
+def test_a_column_that_is_added_during_a_load_is_checked_before_it_is_written(bank, monkeypatch, table, owner):
+    bind, check_source = Capture._bind, Stream._check_source
+    binding_numbers = itertools.count(1)
+
+    def migrate_before_second_binding(capture, session):
+        if next(binding_numbers) == 2:  # the one that follows the loads
+            bank.sql(f"alter table {table} add iban text, add note text; update {table} set iban = 'DE1'")
+        return bind(capture, session)
+
+    def check_source_after_writing(stream):
+        if stream._writer.row_count:
+            check_source(stream)
+
+    with bank.disabled():
+        patch(bank, "accounts/1", f"{owner}.note = 'mine'")
+        before = bank.documents("accounts/")
+        monkeypatch.setattr(Capture, "_bind", migrate_before_second_binding)
+        monkeypatch.setattr(Stream, "_check_source", check_source_after_writing)
+    bank.says(f"the new column 'note' of 'public.{table}' would overwrite 'note'")
+    assert bank.documents("accounts/") == before
+
+    patch(bank, "accounts/1", f"delete {owner}.note")
+    bank.becomes(lambda: "DE1" in str(bank.documents("accounts/")["1"]), True)
+
+
+@pytest.mark.parametrize("listed", [[], ["owner"]])
+def test_a_column_that_is_left_out_later_leaves_nothing_behind(target, listed):
+    target.sql(f"{BANK}; alter table accounts add pin int default 1234, add photo bytea default 'jpg'")
+    target.define(root("accounts", "id", OtherColumns="SameName"))
+    target.becomes(lambda: target.attachments("Accounts/2"), {"photo": b"jpg"})
+    patch(target, "Accounts/2", "this.own = true")
+    target.define(root("accounts", " ".join(["id", *listed]), OtherColumns="Ignore"))
+    bob = {"id": 2, "own": True} | dict.fromkeys(listed, "Bob")
+    target.becomes(lambda: target.documents("Accounts/")["2"], bob)
+    assert target.attachments("Accounts/2") == {}
+
+    with target.disabled():
+        patch(target, "Accounts/2", "this.pin = 1")  # The name is free for the application again.
+        target.sql("delete from transfers; delete from accounts where id = 1")
+        assert etl(target, "reset").exit_code == 0
+    target.holds("Accounts/", {"2": bob | {"pin": 1}})
