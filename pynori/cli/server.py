@@ -11,10 +11,11 @@ import click
 from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
+from pynori.client.copies import default_copy_count
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.client.tls import client_tls, token_address, token_of, variable_of
 from pynori.errors import BadRequest, Forbidden
-from pynori.limits import CLIENT_TIMEOUT_MS, NEW_DATABASE_COPIES, NODE_QUESTION_MS
+from pynori.limits import CLIENT_TIMEOUT_MS, NODE_QUESTION_MS
 from pynori.runtime.files.studio_files import START
 from pynori.runtime.net.address import SERVER, Address, host_and_path, with_scheme
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
@@ -101,8 +102,7 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS, token: str | None =
 
 def default_replication_factor(client: HttpClient) -> int:
     """Return how many copies a new database gets in the client's cluster."""
-    member_count = len(client.get_json("/cluster/topology")["Topology"]["Members"])
-    return max(1, min(member_count, NEW_DATABASE_COPIES))
+    return default_copy_count(client.get_json("/cluster/topology"))
 
 
 def node_with(url: str, database: str, token: str | None = None) -> str:

@@ -22,6 +22,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.options import Options
+from pynori.client.copies import default_copy_count
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol
 from pynori.client.sharding import ListedShard
@@ -230,7 +231,7 @@ class Discovery:
                 raise reply.error()
         reply = node.send(Call("GET", "/cluster/topology"), timeout_ms)
         if reply.status == 200:
-            copies = max(1, min(len(reply.json()["Topology"]["Members"]), limits.NEW_DATABASE_COPIES))
+            copies = default_copy_count(reply.json())
             path = with_query("/admin/databases", name=self._name, replicationFactor=copies)
             record: dict[str, object] = {"DatabaseName": self._name, "Encrypted": key is not None}
             if self._options.consistency == "strong":
