@@ -51,6 +51,7 @@ from pynori.http.core.head import (
 )
 from pynori.http.core.intake import hand_over, may_read_on
 from pynori.http.core.request import Body, Request, RequestListener, answering
+from pynori.http.core.resending import prevent_resending, refusal_of_head
 from pynori.http.core.response import PACKED, Answer, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
@@ -253,7 +254,7 @@ class Connection(Wire, asyncio.Protocol):
                     self.pass_gate(request)
             gzip, zstd = takes_gzip(request), body_coding(request) == ZSTD
         except PynoriError as error:
-            self.stop(error)
+            self.stop(refusal_of_head(request, error))
         self.request = request
         if b"transfer-encoding" in request.fields:
             # The parser reports the fields behind a chunked body in the same way; they are no part of the head.
@@ -410,7 +411,7 @@ class Connection(Wire, asyncio.Protocol):
             message = self.listener.server.state.naming.names.apply(error.message)
             if message != error.message:
                 error.args = (message,)
-        return error_response(error, request.url)
+        return prevent_resending(request, error_response(error, request.url))
 
     def pass_gate(self, request: Request) -> None:
         """Count the request against the limits of its database, and raise Overloaded if one is reached."""
@@ -436,7 +437,7 @@ class Connection(Wire, asyncio.Protocol):
             self.upgrade(request, answer)
             return
         else:
-            self.respond(request, answer)
+            self.respond(request, prevent_resending(request, answer))
         self.task = None
         self.current = None
         self.advance()

@@ -157,7 +157,7 @@ def send(inner: ShardRequest, instance: Instance) -> asyncio.Future[Any]:
     body: bytes = inner.body
     input: Items | None = None
     if inner.stream is not None:
-        input = _pieces_of(inner.stream)
+        input = pieces_of(inner.stream)
     elif len(body) > INLINE_BODY_SIZE_BYTES_MAX:
         input = as_async(gil.in_slices(body))
         body = b""
@@ -167,7 +167,7 @@ def send(inner: ShardRequest, instance: Instance) -> asyncio.Future[Any]:
     return call if isinstance(call, asyncio.Future) else asyncio.ensure_future(call)
 
 
-async def _pieces_of(stream: BodyStream) -> AsyncIterator[bytes]:
+async def pieces_of(stream: BodyStream) -> AsyncIterator[bytes]:
     while piece := await stream.read():
         yield piece
 
@@ -185,7 +185,7 @@ def caller_of(group: str, server: int, held: int, id: str, name: str, token_id: 
 
 async def _serve_large(opened: OpenDatabase, inner: ShardRequest, input: Items | None) -> Any:
     if input is not None and inner.route.body is Body.STREAM:
-        inner.stream = _SentBody(input)
+        inner.stream = SentBody(input)
     elif input is not None:
         inner.body = await asyncio.to_thread(b"".join, [piece async for piece in input])
     await read_values(inner)
@@ -228,7 +228,7 @@ class _SentChunks(AsyncIterator[bytes]):
         await close_chunks(self._chunks)
 
 
-class _SentBody(BodyStream):
+class SentBody(BodyStream):
     """A streamed body that is pulled from the node that the client has reached."""
 
     __slots__ = ("_items",)

@@ -4,6 +4,8 @@ This affects only speed. A write runs where it has arrived if the leader is not 
 not carried it out. If its response is lost, it is not repeated, and the client gets OutcomeNotKnown. RavenDB's clients
 do not resend after that, and one with a request id asks for its outcome.
 
+A member that lacks its copy also *relays* streamed writes, because their clients cannot send them to another node.
+
 The node that the client has reached checks the permission. The leader gets the caller's permissions for the
 handler's own checks. A request that is audited has a line on both nodes, and the leader's has the details.
 """
@@ -21,7 +23,7 @@ from pynori.http.core.access import ANYBODY, Caller
 from pynori.http.core.request import Request, RequestListener
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.core.shapes import error_response
-from pynori.http.sharding.forwarding import caller_of, describe_caller, response_of, result_of
+from pynori.http.sharding.forwarding import SentBody, caller_of, describe_caller, pieces_of, response_of, result_of
 from pynori.runtime.net.calls import Items, NoResponse
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.sharding.network import PING_CALL
@@ -70,19 +72,47 @@ def at_node(
 async def _forward(
     request: Request, instance: StrongInstance, target: Instance, run_here: Callable[[], Reply], may_repeat: bool
 ) -> Answer:
-    caller = _encode_caller(request.caller, target.name)
-    arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
-    network = request.server.sharding.network
     try:
-        call = network.send_unwatched(target, _REQUEST_CALL, arguments)
-        return response_of(await network.silences.watch(call, target.node, instance))
+        return await _send(request, instance, target)
     except NoResponse as error:
         if not may_repeat:
-            reason = f"node {target.node} has got it and has not responded ({error.message})"
-            raise OutcomeNotKnown(f"the write may or may not be stored: {reason}") from error
+            raise _unknown_outcome(target, error) from error
     except (Unavailable, DiskFull):
         pass  # Nothing was written.
     return await settle(run_here())
+
+
+def find_relay(request: Request, instance: StrongInstance) -> Instance | None:
+    """Return the member that should get a streamed request because this one lacks its copy, or None."""
+    if type(request) is not Request or request.stream is None or not instance.member.follower.needs_copy:
+        return None
+    network = request.server.sharding.network
+    group = request.server.state.records.topology(request.database_name)
+    tags = [tag for tag in group.members if tag != network.node_tag and network.is_responsive(tag)]
+    tags.sort(key=lambda tag: tag != instance.leader_tag)
+    return Instance(tags[0], request.database_name, group.group_id) if tags else None
+
+
+async def relay(request: Request, instance: StrongInstance, target: Instance) -> Answer:
+    """Pass a request on while its body arrives. A refusal is final, since the body can be read only once."""
+    try:
+        return await _send(request, instance, target)
+    except NoResponse as error:
+        raise _unknown_outcome(target, error) from error
+
+
+async def _send(request: Request, instance: StrongInstance, target: Instance) -> Answer:
+    caller = _encode_caller(request.caller, target.name)
+    arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
+    pieces = None if request.stream is None else pieces_of(request.stream)
+    network = request.server.sharding.network
+    call = network.send_unwatched(target, _REQUEST_CALL, arguments, pieces)
+    return response_of(await network.silences.watch(call, target.node, instance))
+
+
+def _unknown_outcome(target: Instance, error: NoResponse) -> OutcomeNotKnown:
+    reason = f"node {target.node} has got it and has not responded ({error.message})"
+    return OutcomeNotKnown(f"the write may or may not be stored: {reason}")
 
 
 def _encode_caller(caller: Caller, name: str) -> list[Any] | None:
@@ -114,8 +144,11 @@ async def _serve(
     if opened.group_id != group_id or opened.strong is None or listener.server.sharding.calls.is_stopping:
         raise Unavailable(f"this node takes no writes for the other members of '{name}'")
     route, _ = listener.find(method, path)
+    route = route.for_fields(fields)
     caller = _decode_caller(described_caller, name)
     request = ForwardedRequest(listener, caller, method, path, query, fields, route, name, body)
+    if input is not None:
+        request.stream = SentBody(input)
     try:
         with listener.server.sharding.calls.delaying_stop():
             return result_of(await settle(route.call(request, is_admitted=not route.is_audited)))

@@ -19,6 +19,7 @@ from pynori.errors import PynoriError
 from pynori.http.core.access import Permission
 from pynori.http.core.barriers import accepts_stale
 from pynori.http.core.request import Handler, Request, StrongRule
+from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
 from pynori.http.strong.forwarding import at_node
@@ -40,8 +41,7 @@ _CONNECT_S: Final = 1.0  # after which the request is served where it has arrive
 
 def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Apply a rule, and do so on the first member if the request comes from that client."""
-    fields = request.fields
-    is_rotating = b"raven-client-version" in fields and fields.get(b"user-agent", b"").startswith(b"python-")
+    is_rotating = is_from_official_client(request, PYTHON_AGENT)
     if not is_rotating or type(request) is not Request or accepts_stale(request) or _names_own_operation(request):
         return rule(request, instance, run)
     if request.route.path.endswith("/bulk_docs") and WAIT_FOR_INDEXES not in request.query:

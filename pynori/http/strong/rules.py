@@ -15,7 +15,7 @@ from pynori.http.core.conditions import needs_version
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
-from pynori.http.strong.forwarding import at_leader
+from pynori.http.strong.forwarding import at_leader, find_relay, relay
 from pynori.server.parts.strong.instance import StrongInstance
 
 # These find parts of a transaction's commit, as `pynori.open` writes it. They only choose the node that runs it.
@@ -65,6 +65,8 @@ async def report_with_state(request: Request, instance: StrongInstance, run: Han
 
 def write_here(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write after a barrier, because it may read before it reaches the writer."""
+    if target := find_relay(request, instance):
+        return relay(request, instance, target)
     return after_barrier(request, instance, partial(run, request))
 
 

@@ -1,0 +1,50 @@
+"""A server that shows a fault for as long as a test orders it, by a file beside its data directory."""
+
+import runpy
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+from pynori.errors import NoLeader, Unavailable
+
+
+def running_faulty_cluster(directory, *options):
+    from tests.sharding.databases import running_cluster  # It imports pytest, which would delay each server's start.
+
+    return running_cluster(directory, 3, *options, command=(sys.executable, "-m", __name__, "serve"))
+
+
+@contextmanager
+def fault(node, name):
+    """Order one of the faults that `_serve` installs."""
+    order = node.directory.with_suffix(f".{name}")
+    order.touch()
+    try:
+        yield
+    finally:
+        order.unlink()
+
+
+def _fail_on_order(owner, method_name, order, error):
+    method = getattr(owner, method_name)
+
+    async def run(*arguments):
+        if order.exists():
+            raise error
+        return await method(*arguments)
+
+    setattr(owner, method_name, run)
+
+
+def _serve():
+    from pynori.server.strong.copies import StrongCopies
+    from pynori.strong.sequence import Sequences
+
+    order = Path(sys.argv[sys.argv.index("--data-dir") + 1]).with_suffix
+    _fail_on_order(Sequences, "call", order(".cut-off"), NoLeader("no leader"))
+    _fail_on_order(StrongCopies, "_copy_from", order(".no-copy"), Unavailable("no copy"))
+    runpy.run_module("pynori", run_name="__main__")
+
+
+if __name__ == "__main__":
+    _serve()

@@ -1,0 +1,72 @@
+"""What clients get while one member of a strong database has failed, and still responds."""
+
+import io
+import os
+from contextlib import closing
+
+import pytest
+import ravendb
+from ravendb.exceptions.raven_exceptions import RavenException
+
+from tests.sharding.databases import put
+from tests.strong.clusters import PYTHON_CLIENT, strong_database
+from tests.strong.faulty_server import fault, running_faulty_cluster
+from tests.strong.operations import documents_of
+from tests.waiting import wait_until
+
+PHOTO = os.urandom(300_000)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with running_faulty_cluster(tmp_path_factory.mktemp("faulty")) as running:
+        yield running
+
+
+def save_photo(store, name):
+    with store.open_session() as session:
+        session.advanced.attachments.store("things/1", name, io.BytesIO(PHOTO))
+        session.save_changes()
+
+
+def test_a_refusal_does_not_make_the_python_client_store_an_empty_attachment(cluster, db):
+    db.save(put("things/1", {}))
+    outcomes = {}
+    with closing(ravendb.DocumentStore(db.url, db.name)) as store, fault(cluster.nodes[2], "cut-off"):
+        store.initialize()
+        for name in "abcdef":  # The client asks the nodes in turn.
+            try:
+                save_photo(store, name)
+                outcomes[name] = len(PHOTO)
+            except RavenException as error:
+                assert "no majority" in str(error)
+    stored = db.load("things/1")["@metadata"]["@attachments"]
+    assert {attachment["Name"]: attachment["Size"] for attachment in stored} == outcomes
+    assert 0 < len(outcomes) < 6
+
+
+@pytest.mark.parametrize(("method", "path"), [("PUT", "/attachments"), ("POST", "/bulk_insert")])
+def test_only_a_body_that_its_client_cannot_send_again_loses_the_status_503(cluster, db, method, path):
+    third = db.through(cluster.nodes[2])
+    with fault(cluster.nodes[2], "cut-off"):
+        refusal = third.send(method, path, b"[]", PYTHON_CLIENT, id="1", name="photo")
+        assert (refusal.status, refusal.headers["Pynori-Error"]) == (500, "no_leader")
+        assert third.send(method, path, b"[]", id="1", name="photo").status == 503
+        assert third.send("GET", "/docs", headers=PYTHON_CLIENT, id="1").status == 503
+
+
+def test_a_member_that_lacks_its_copy_relays_streamed_writes(cluster):
+    with strong_database(cluster, 2) as database, fault(cluster.nodes[2], "no-copy"):
+        database.save(put("things/1", {}))
+        database.server.ask("PUT", "/admin/databases/node", name=database.name, node="C")
+        third = database.through(cluster.nodes[2])
+        wait_until(lambda: third.send("GET", "/docs", id="things/1").headers["Pynori-Error"] == "needs_copy")
+        third.ask("PUT", "/attachments", PHOTO, id="things/1", name="plain")
+        with closing(ravendb.DocumentStore(third.url, database.name)) as store:
+            store.conventions.disable_topology_updates = True
+            store.initialize()
+            save_photo(store, "saved")
+        third.ask("POST", "/bulk_insert", [put("things/2", {})])
+        for name in ("plain", "saved"):
+            assert database.send("GET", "/attachments", id="things/1", name=name).body == PHOTO
+        assert documents_of(database).keys() == {"things/1", "things/2"}
