@@ -77,6 +77,8 @@ class Assembly:
         self._approximate_keys: dict[int, tuple[object, set[object]]] = {}
         # For each array or map, by its `id()`: the object itself, and its items by `_slot`.
         self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}
+        # For each of those indexes, by its `id()`: the slots that it has had, in lower case.
+        self._lower_slots: dict[int, set[str]] = {}
 
     def apply(self, change: Change) -> None:
         """Put or delete the document or item of a changed row. An embedded row that refers to no parent is ignored."""
@@ -273,6 +275,7 @@ class Assembly:
         elif table.definition.type == "Value":
             parent[table.name] = self._new_item(draft, table, keys, values)
         else:
+            self._check_attachment_prefix(parent, table, keys)
             item = self._new_item(draft, table, keys, values)
             self._index(parent, table, keys[:-1])[_slot(table, keys[-1])] = item
             if table.definition.type == "Map":
@@ -280,6 +283,19 @@ class Assembly:
             else:
                 parent[table.name].append(item)
         self._finish(draft, table, keys, values, old_json)
+
+    def _check_attachment_prefix(self, parent: Body, table: MappedTable, keys: Keys) -> None:
+        """Refuse a new item whose attachments would have the names of another's, since those are case-insensitive."""
+        if not table.definition.case_sensitive_keys or not any(member.attachments for member in table.walk()):
+            return
+        index, slot = self._index(parent, table, keys[:-1]), lower(_slot(table, keys[-1]))
+        if id(index) not in self._lower_slots:
+            self._lower_slots[id(index)] = set(map(lower, index))
+        known = self._lower_slots[id(index)]
+        if slot in known and (others := [item for name, item in index.items() if lower(name) == slot]):
+            other_key = encode(table.key_of(others[0], keys[:-1])).decode()
+            raise RowFailed(f"the item {other_key} has the names of its attachments, since those are case-insensitive")
+        known.add(slot)
 
     def _delete_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
         """Run the deletion script of an embedded row and remove its item. above: the table of the row's parent."""
@@ -422,6 +438,7 @@ class Assembly:
         if table.definition.patch:
             self._space.patch(draft, table.definition.patch, table.row_json(values), old_json)
             self._indexes.clear()  # the document consists of new objects
+            self._lower_slots.clear()
 
 
 def orphans_prefix(root: MappedTable, key: Key | None = None) -> str:

@@ -62,6 +62,13 @@ SELECT top, (
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = member AND c.relpersistence <> 't')
 FROM tree ORDER BY top, member <> top, member
 """
+_UNIQUE_INDEXES = f"""
+SELECT indrelid, json_build_array({_INDEX_COLUMNS}, ARRAY(
+  SELECT indexrelid::int8
+  UNION SELECT relfilenode::int8 FROM pg_class WHERE oid = indexrelid AND relfilenode <> 0
+  UNION SELECT oid::int8 FROM pg_constraint WHERE conrelid = indrelid AND conindid = indexrelid AND contype <> 'f'))
+FROM pg_index i WHERE indrelid = ANY(ARRAY(SELECT json_array_elements_text($1)::oid)) AND {_UNIQUE_INDEX}
+"""
 _FOREIGN_KEYS = f"""
 SELECT json_build_object(
   'Columns', {_names("f.conrelid", "f.conkey")}, 'ReferencedSchema', n.nspname, 'ReferencedTable', c.relname,
@@ -107,6 +114,16 @@ class Identity(msgspec.Struct, array_like=True, frozen=True):
 
 
 FULL = Identity("FULL")
+
+
+class UniqueIndex(msgspec.Struct, array_like=True, frozen=True):
+    """An index that enforces unique values after each row. While it keeps one of its `oids`, it has never been gone.
+
+    REINDEX CONCURRENTLY keeps only the oid of the constraint, and widening a column only that of the file.
+    """
+
+    columns: tuple[str, ...]
+    oids: tuple[int, ...]  # of the index, its file and its constraint
 
 
 class Member(msgspec.Struct, array_like=True, frozen=True):
@@ -184,6 +201,14 @@ def read_tables(session: Session, names: Iterable[tuple[str, str]]) -> dict[tupl
     """Look up tables by schema and name, and return those that exist."""
     condition = "(n.nspname, c.relname) IN (SELECT (t->>0)::name, (t->>1)::name FROM json_array_elements($1) t)"
     return {(table.schema, table.name): table for table in _tables(session, condition, list(names))}
+
+
+def read_unique_indexes(session: Session, oids: Iterable[int]) -> dict[int, list[UniqueIndex]]:
+    """Return the unique indexes of tables, by the oid of each table that has any."""
+    indexes: dict[int, list[UniqueIndex]] = {}
+    for oid, text in session.query(_UNIQUE_INDEXES, json_text(list(oids))):
+        indexes.setdefault(int(oid or 0), []).append(msgspec.json.decode(text or "", type=UniqueIndex))
+    return indexes
 
 
 def why_unusable(session: Session) -> str:

@@ -1,9 +1,11 @@
 """Detects changes to a table's rows that the replication stream does not report.
 
 They are caused by migrations that rewrite or rename values, by partitions that are attached or detached with their
-rows, and by periods in which the table was not published. An `Observation` is what the catalog says about a table now.
-A `Fingerprint` is a digest of an observation, which the state stores so that later observations can be compared with
-it.
+rows, and by periods in which the table was not published. Nor does the stream tell of a period in which a key was not
+unique, when the deletion of one row removes the document or item of another.
+
+An `Observation` is what the catalog says about a table now. A `Fingerprint` is a digest of an observation, which the
+state stores so that later observations can be compared with it.
 
 PostgreSQL gives a catalog row a new `xmin` whenever it changes, so even a change that has been reverted leaves a trace.
 That `xmin` is called the row's *version* here. In doubt a table counts as changed, since a needless load costs only
@@ -19,7 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from pynori.cdc.catalog import json_text
+from pynori.cdc.catalog import SourceChanged, UniqueIndex, json_text, read_unique_indexes
 from pynori.cdc.mapping import MappedTable, encode
 from pynori.cdc.publications import Listing, read_listings
 from pynori.sql.postgresql import Session
@@ -72,6 +74,7 @@ class Fingerprint(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=Tr
     files: str
     columns: str
     script_columns: dict[str, ScriptColumn] = {}  # by name
+    key_oids: list[int] | None = None  # None: they were not recorded
 
 
 class _Storage(msgspec.Struct, array_like=True, frozen=True):
@@ -113,6 +116,7 @@ class Observation:
     may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
     script_columns: Mapping[str, _ObservedColumn]  # by name
     reads_any_column: bool  # a script does not say which columns it reads
+    key_oids: frozenset[int]  # of the indexes that make its key unique
 
     def fingerprint(self) -> Fingerprint:
         """Return the digests to store.
@@ -127,12 +131,15 @@ class Observation:
             for name, column in self.script_columns.items()
         }
         labels = _labels_fingerprint(self.labels)
-        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, script_columns)
+        key_oids = sorted(self.key_oids)
+        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, script_columns, key_oids)
 
     def why_changed(self, session: Session, before: Fingerprint) -> str:
         """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
         if self.definition != before.definition:
             return "its columns, the tables that inherit from it, or its publication have changed"
+        if before.key_oids is not None and self._has_other_key_indexes(before.key_oids):
+            return "the unique index or constraint of its key has been added, dropped or replaced"
         last_partition, partitions_digest = before.partitions
         if _has_renamed_label(self.labels, before.labels):
             return "a value of an enum has been renamed"
@@ -152,13 +159,17 @@ class Observation:
             is_suspect |= present.versions != earlier.versions
         return "it has been rewritten" if self.files != before.files and is_suspect else ""
 
+    def _has_other_key_indexes(self, before: Sequence[int]) -> bool:
+        """Return whether the key is or was unique, but no index has kept it so all the time."""
+        return bool(self.key_oids or before) and self.key_oids.isdisjoint(before)
+
     def _partitions_digest(self, last_oid: int) -> str:
         known = sorted(oid for oid in self.partitions if oid <= last_oid)
         return _digest([(oid, self.partitions[oid].links, self.partitions[oid].file) for oid in known])
 
 
 def observe(session: Session, roots: Sequence[MappedTable], publication: str) -> dict[MappedTable, Observation]:
-    """Read what the catalog says of all mapped tables, with three queries."""
+    """Read what the catalog says of all mapped tables, with four queries. Raises: SourceChanged."""
     tables = [table for root in roots for table in root.walk()]
     oids = {member.oid for table in tables for member in table.source.members}
     rows = session.query(_STORAGE, json_text(list(oids)))
@@ -166,7 +177,8 @@ def observe(session: Session, roots: Sequence[MappedTable], publication: str) ->
     published = read_listings(session, {member.oid for table in tables for member in table.source.published_members})
     listings = {oid: by_name[publication] for oid, by_name in published.items() if publication in by_name}
     types = _read_type_parts(session, {column.type_oid for table in tables for column in table.source.columns})
-    return {table: _observation(table, storage, listings, types) for table in tables}
+    indexes = read_unique_indexes(session, {table.source.oid for table in tables})
+    return {table: _observation(table, storage, listings, types, indexes) for table in tables}
 
 
 def _observation(
@@ -174,6 +186,7 @@ def _observation(
     storage: Mapping[int, _Storage],
     listings: Mapping[int, Listing],
     types: Mapping[int, _TypeParts],
+    indexes: Mapping[int, Sequence[UniqueIndex]],
 ) -> Observation:
     source = table.source
     columns = [column for column in source.columns if column.name in table.used_columns]
@@ -213,7 +226,18 @@ def _observation(
         may_be_unlogged=not all(listing.table_entries for listing in table_listings),
         script_columns=script_columns,
         reads_any_column=table.script_names is None,
+        key_oids=_key_oids(table, indexes.get(source.oid, ())),
     )
+
+
+def _key_oids(table: MappedTable, indexes: Sequence[UniqueIndex]) -> frozenset[int]:
+    """Return the oids of the indexes on which the run relies for a unique key. Raises: SourceChanged."""
+    if not table.is_unique:
+        return frozenset()
+    covering = [index for index in indexes if set(index.columns) <= set(table.place_columns)]
+    if not covering:
+        raise SourceChanged
+    return frozenset(oid for index in covering for oid in index.oids)
 
 
 def _read_type_parts(session: Session, oids: Iterable[int]) -> dict[int, _TypeParts]:

@@ -18,7 +18,7 @@ from pynori.errors import DocumentConflict, OperationFailed
 STATES = "@cdc-states"
 VERSION = 1
 # A minor version adds only optional fields.
-MINOR_VERSION = 3
+MINOR_VERSION = 4
 
 
 class TableState(msgspec.Struct, rename="pascal"):

@@ -93,3 +93,22 @@ def test_a_row_whose_item_the_application_has_removed_is_no_problem(target):
     target.sql("delete from l where v = 1; update l set v = 3")
     target.becomes(lambda: [item["v"] for item in target.documents("T/")["1"]["l"]], [3])
     assert "may be stale" not in target.problems()
+
+
+def test_an_item_whose_attachments_would_be_anothers_fails(target):
+    """Their keys differ only in case, which the names of attachments ignore."""
+    target.sql("""create table o (id int primary key); create table l (id text primary key, o int, f bytea);
+        insert into o values (1); insert into l values ('m', 1, 'small')""")
+    target.define(root("o", "id", EmbeddedTables=[child("l", "id f:Attachment", "o", CaseSensitiveKeys=True)]))
+
+    def outcome():
+        return target.documents("O/").get("1", {}).get("l"), target.attachments("O/1"), target.failures()
+
+    target.becomes(outcome, ([{"id": "m"}], {"l/m/f": b"small"}, {}))
+    target.sql("insert into l values ('M', 1, 'capital')")
+    target.becomes(lambda: "names of its attachments" in str(target.failures()), True)
+    assert target.attachments("O/1") == {"l/m/f": b"small"}
+    target.sql("delete from l where id = 'M'")
+    target.becomes(outcome, ([{"id": "m"}], {"l/m/f": b"small"}, {}))
+    target.sql("update l set id = 'M'")
+    target.becomes(outcome, ([{"id": "M"}], {"l/M/f": b"small"}, {}))

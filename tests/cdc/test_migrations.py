@@ -107,6 +107,70 @@ def test_harmless_migrations_and_a_state_of_the_last_release_load_nothing(target
     is_equal(target, "id a n s")
 
 
+def test_a_key_that_is_not_unique_for_a_moment(target):
+    """The stream then has the deletion of a row whose key another row has."""
+    target.sql("""create table o (id int primary key); create table l (id int primary key, o int references o, v int);
+        insert into o values (1), (2); insert into l values (1, 1, 10), (2, 1, 20), (3, 2, 30)""")
+    target.define(root("o", "id", EmbeddedTables=[child("l", "id v", "o")]))
+
+    def items():
+        documents = target.documents("O/").items()
+        return sorted((int(id), item["id"], item["v"]) for id, document in documents for item in document["l"])
+
+    target.becomes(items, [(1, 1, 10), (1, 2, 20), (2, 3, 30)])
+    for changes in (
+        "insert into l select * from l; delete from l a using l b where a.ctid > b.ctid and a.id = b.id",
+        "update l set o = 1; update l set id = id + 1",
+    ):
+        with target.disabled():
+            target.sql(f"alter table l drop constraint l_pkey; {changes}; alter table l add primary key (id)")
+            target.sql("insert into l select max(id) + 10, 2, 0 from l")
+        target.becomes(items, sorted(map(tuple, target.sql("select o, id, v from l"))))
+
+
+def test_a_key_that_becomes_deferrable_and_immediate_again(target):
+    target.sql("create table t (id int primary key, a int); insert into t values (1, 1), (2, 2), (3, 3)")
+    target.define(root("t", "id a"))
+    is_equal(target)
+    loaded_at(target)
+    shift = "update t set id = id + 1"
+    replace = "alter table t drop constraint t_pkey, add primary key (id)"
+    target.sql(f"{replace} deferrable; alter table t replica identity full; {shift}")
+    is_equal(target)
+    loaded_at(target)
+    target.sql(shift)
+    is_equal(target)
+    with target.disabled():
+        target.sql(f"{shift}; {replace}")
+    is_equal(target)
+
+
+def test_a_key_that_stays_unique_loads_nothing(target):
+    """Nor does a state without `KeyOids`."""
+    target.sql("create table t (id varchar(5) primary key)")
+    target.define(root("t", "id"))
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    first = target.state()["Collections"]["T"]["SinceLsn"]
+
+    def goes_on(key):
+        target.sql(f"insert into t values ('{key}')")
+        target.becomes(lambda: str(key) in target.documents("T/"), True)
+        return target.state()["Collections"]["T"]["SinceLsn"] == first
+
+    for key, migration in enumerate(
+        ("reindex table concurrently t", "alter table t alter id type varchar(9)", "create unique index on t (id)")
+    ):
+        with target.disabled():
+            target.sql(migration)
+        assert goes_on(key), migration
+    with target.disabled():
+        state = target.state() | {"MinorVersion": 1, "@metadata": {"@collection": "@cdc-states"}}
+        oids = state["Collections"]["T"]["Fingerprints"][0].pop("KeyOids")
+        target.ask("PUT", "~/docs?id=@cdc-states/legacy", state)
+    assert goes_on("last")
+    assert target.state()["Collections"]["T"]["Fingerprints"][0]["KeyOids"] == oids
+
+
 def test_a_table_that_is_rewritten_before_its_turn_in_a_load(target, monkeypatch):
     """The load's snapshot would show it empty, although no mapped column has changed."""
     target.sql(TABLE)

@@ -226,7 +226,7 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
     assert not scenario.failures
 
 
-@pytest.mark.parametrize("version", ["1", "1.1", "1.2", "1.3"])
+@pytest.mark.parametrize("version", ["1", "1.1", "1.2", "1.3", "1.4"])
 def test_stored_state(version):
     """A golden file of the sink's state is read completely, and written back unchanged."""
     golden = (Path(__file__).parent / f"testdata/state-{version}.json").read_bytes()
