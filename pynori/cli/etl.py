@@ -144,14 +144,15 @@ def create(
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
 @click.option("--keep-position", is_flag=True, help="Apply a new script or target only to later changes.")
 @click.option("--restart", is_flag=True, help="Send all documents again after a change of the script or the target.")
+@click.option("--leave-dropped", is_flag=True, help="Leave in a target database what the new script no longer writes.")
 @click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database send or store data in the clear.")
 @REPLACE
 @ALLOW_EMPTY
 @with_tls
 def update(
     database: str, name: str, script: IO[bytes] | None, tables: tuple[str, ...], url: str | None,
-    max_failures: int | None, keep_position: bool, restart: bool, allow_unencrypted: bool, replace: bool,
-    allow_empty: bool,
+    max_failures: int | None, keep_position: bool, restart: bool, leave_dropped: bool, allow_unencrypted: bool,
+    replace: bool, allow_empty: bool,
 ) -> None:  # fmt: skip
     """Change a task. Another script or target needs --keep-position or --restart."""
     changes_definition = script is not None or max_failures is not None or allow_unencrypted or replace
@@ -181,7 +182,7 @@ def update(
         if changes_definition:
             task |= {} if max_failures is None else {"MaxFailedDocuments": max_failures}
             path = "/admin/etl" if "EtlType" in task else "/admin/cdc-sink"
-            remote.call("PUT", path, task, id=task["TaskId"], **choices)
+            remote.call("PUT", path, task, id=task["TaskId"], leaveDropped=leave_dropped, **choices)
 
 
 @command.command()
@@ -346,15 +347,19 @@ def retry(database: str, name: str, discard: bool) -> None:
 @command.command()
 @DATABASE
 @NAME
+@click.option("--keep-position", is_flag=True, help="Accept a replaced or emptied target, and send only later changes.")
 @with_tls
 @DRY_RUN
-def reset(database: str, name: str, dry_run: bool) -> None:
+def reset(database: str, name: str, keep_position: bool, dry_run: bool) -> None:
     """Send all documents again."""
     with remote_at(database) as remote:
-        if dry_run:
-            show_dry_run(f"forget the position of the task '{remote.task(name)['TaskName']}', and start it again")
-            return
-        remote.call("RESET", "/admin/etl", configurationName=remote.task(name)["TaskName"])
+        name = remote.task(name)["TaskName"]
+        if not dry_run:
+            remote.call("RESET", "/admin/etl", configurationName=name, keepPosition=keep_position)
+        elif keep_position:
+            show_dry_run(f"let the task '{name}' go on from its position, with its target as it is")
+        else:
+            show_dry_run(f"forget the position of the task '{name}', and start it again")
 
 
 @command.command()

@@ -25,6 +25,8 @@ EVERY_NAME: Final = "*"  # for a task that copies all collections, and may repla
 # and delete documents that it has not written.
 ANY_COLUMN: Final = "*"
 MARK: Final = "Mark"  # the field of a definition from which the marks of the task's documents are made
+# The field of a definition that lists, by collection, the kinds of extensions that only an earlier script has sent.
+DROPPED: Final = "Dropped"
 
 
 def unclaimed(owned: Owned | None, names: Iterable[str]) -> list[str]:

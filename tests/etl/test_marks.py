@@ -132,7 +132,8 @@ def test_each_task_of_a_chain_keeps_its_mark_through_a_change_and_a_reset(db, co
     feed(copy, last, "")
     copy.settle()
     assert metadata(last, "orders/1")["Etl-Task"] != metadata(copy, "orders/1")["Etl-Task"]
-    assert etl(db, "update", "--restart", script="loadToOrders(this)").exit_code == etl(copy, "reset").exit_code == 0
+    assert etl(db, "update", "--restart", "--leave-dropped", script="loadToOrders(this)").exit_code == 0
+    assert etl(copy, "reset").exit_code == 0
     db.put("orders/1", n=2)
     wait_until(lambda: last.documents() == {"orders/1": {"n": 2}})
     assert etl(db, "verify").exit_code == etl(copy, "verify").exit_code == 0

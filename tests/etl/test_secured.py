@@ -192,6 +192,8 @@ def test_an_encrypted_database_is_not_stored_in_the_clear_unless_that_is_chosen(
     node.root.call("DELETE", "/admin/databases", {"DatabaseNames": ["safe"], "HardDelete": True})
     node.create("safe")
     node.root.call("PUT", f"{BASE}/docs?id=secrets/2", {"@metadata": {"@collection": "Secrets"}}, 201)
+    wait_until(lambda: "has been replaced" in str(node.root.call("GET", f"{BASE}/etl/stats?name=safe")))
+    node.root.call("RESET", f"{BASE}/admin/etl?configurationName=safe")
     wait_until(lambda: "--allow-unencrypted" in str(node.root.call("GET", f"{BASE}/etl/stats?name=safe")))
     assert not has_copy("safe") and not has_copy("open")
 

@@ -61,6 +61,7 @@ def test_a_faulty_document_fails_alone_and_can_be_retried(db, sql):
 
     sql.execute("DROP TABLE t")
     sql.execute("CREATE TABLE t (id varchar(50) PRIMARY KEY, name text)")
+    db.call("RESET", "/admin/etl", configurationName="task", keepPosition=True)
     db.put("orders/70", Name="late")  # only now, or its row could go with the old table
     db.retry()
     wait_until(lambda: not db.failures())

@@ -24,6 +24,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
 from pynori.documents.stream.readers import Departure
+from pynori.etl.binding import Sighting
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.folders import Folders
 from pynori.etl.ownership import Owned
@@ -200,6 +201,14 @@ class Target(ABC):
         Raises: Conflict if the target has other data there; PynoriError.
         """
         return {}
+
+    def inspect(self) -> dict[str, Sighting]:
+        """Return what each part of the target shows now (see `binding.py`). A queue has none. Raises: PynoriError."""
+        return {}
+
+    def filled_parts(self, entry: Entry) -> Iterable[str]:
+        """Return the names of the parts that have data of an entry once it is written."""
+        return ()
 
     @abstractmethod
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:

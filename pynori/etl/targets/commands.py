@@ -182,12 +182,12 @@ class Commands:
         row, id = change.row, change.id
         name = row.name.decode(errors="replace")
         if row.kind == "ATTACHMENT" and find_attachment(snapshot, id, name) is None:
-            yield {"Id": id, "Name": name, "ChangeVector": None, "Type": "AttachmentDELETE"}
+            yield delete_attachment_command(id, name)
         elif row.kind == "ATTACHMENT" and change.is_alone and (attachment := find_attachment(snapshot, id, name)):
             yield _attachment(id, attachment)
         elif row.kind == "COUNTER" and (counter := find_counter(snapshot, id, name)) is None:
             if self._wanted(snapshot, change, "counters", [name])[0]:
-                yield _counters(id, [{"Type": "Delete", "CounterName": name}])
+                yield delete_counter_command(id, name)
         elif row.kind == "COUNTER" and counter and change.is_alone:
             if self._wanted(snapshot, change, "counters", [counter.name])[0]:
                 yield _counters(id, [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value}])
@@ -205,7 +205,7 @@ class Commands:
         low, high = self._wanted_range(snapshot, change, series.name)
         low = max(low, series.expired_until())
         if low <= high:
-            yield _series(change.id, series.name, None, [{"From": time_text(low), "To": time_text(high)}])
+            yield delete_series_command(change.id, series.name, low, high)
             yield from _appends(change.id, series, low, high)
 
     def _wanted(self, snapshot: DocumentSnapshot, change: Change, what: str, names: Sequence[str]) -> list[Any]:
@@ -252,6 +252,18 @@ def _put(id: str, fields: dict[str, Any], collection: str | None) -> Command:
 
 def delete_command(id: str) -> Command:
     return {"Id": id, "ChangeVector": None, "Type": "DELETE", "Document": None}
+
+
+def delete_attachment_command(id: str, name: str) -> Command:
+    return {"Id": id, "Name": name, "ChangeVector": None, "Type": "AttachmentDELETE"}
+
+
+def delete_counter_command(id: str, name: str) -> Command:
+    return _counters(id, [{"Type": "Delete", "CounterName": name}])
+
+
+def delete_series_command(id: str, name: str, low: int = 0, high: int = TIME_MAX) -> Command:
+    return _series(id, name, None, [{"From": time_text(low), "To": time_text(high)}])
 
 
 def _attachment(id: str, attachment: Attachment) -> Command:

@@ -30,8 +30,9 @@ from pynori.errors import (
     Unavailable,
     with_our_errors,
 )
+from pynori.etl.binding import Sighting
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
-from pynori.etl.ownership import Owned, other_data, unclaimed
+from pynori.etl.ownership import MARK, Owned, other_data, unclaimed
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
@@ -54,6 +55,7 @@ _FAULTS: Final = (
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
 _NO_DOCUMENT: Final = "@no-document"
+_DATABASE: Final = ""  # the name of the only part of the target
 Shape = TypeVar("Shape")
 LISTED_IDS: Final = 1_024  # in one response
 # If so many documents fail with an unknown error and none is accepted, the target is taken to have an outage.
@@ -112,6 +114,12 @@ class _Statistics(msgspec.Struct, rename="pascal"):
 
 class _DatabaseInfo(msgspec.Struct, rename="pascal"):
     is_encrypted: bool
+
+
+class _Identity(msgspec.Struct, rename="pascal"):
+    """The part of a topology that tells a database from others of its name. RavenDB has none."""
+
+    database_identity: str = ""
 
 
 class _Lookup(msgspec.Struct, rename="pascal"):
@@ -232,6 +240,17 @@ class DocumentTarget(HalvingTarget):
                     address = self.address(self.setting.string)
                     raise other_data(address, f"{count:,} documents in '{name}'", document.metadata.id)
         return dict.fromkeys(new_names, ())
+
+    def inspect(self) -> dict[str, Sighting]:
+        """Return the identity that all nodes and shards of the database share.
+
+        The database never counts as empty, since the node that responds may be behind the one that was written to.
+        """
+        identity = self._request(_Identity, with_query("/topology", name=self._name, identity="true"))
+        return {_DATABASE: Sighting(f"the database {self.address(self.setting.string)}", identity.database_identity)}
+
+    def filled_parts(self, entry: Entry) -> Iterable[str]:
+        return [_DATABASE]
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries, and return those that failed.
@@ -510,6 +529,15 @@ class DocumentTarget(HalvingTarget):
         return True
 
     def _commands_of(self, snapshot: DocumentSnapshot, entry: Entry, is_test: bool) -> Iterator[Command]:
+        change, loads = entry
+        if len(loads) > 1 and self.setting.task.get(MARK):
+            own_count = sum(key_of(load.name) == key_of(change.collection) for load in loads)
+            if own_count > 1:
+                raise Refused(
+                    f"the script loads {own_count} objects to the document's own collection '{change.collection}', "
+                    "which would all get its id. Load them to another collection.",
+                    TRANSFORMATION,
+                )
         try:
             yield from self._commands.of(snapshot, *entry, is_test=is_test)
         except (JavaScriptError, InvalidArgument) as error:

@@ -33,6 +33,9 @@ class Head(msgspec.Struct, gc=False):
     collection: str = msgspec.field(name="@collection", default="@empty")
     change_vector: str | None = msgspec.field(name="@change-vector", default=None)
     mark: Any = msgspec.field(name=MARK_FIELD, default=None)
+    attachments: Any = msgspec.field(name="@attachments", default=None)
+    counters: Any = msgspec.field(name="@counters", default=None)
+    series: Any = msgspec.field(name="@timeseries", default=None)
 
 
 class Marks:

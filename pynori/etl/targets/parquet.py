@@ -14,6 +14,7 @@ from __future__ import annotations
 import hashlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final
 from urllib.parse import quote
@@ -26,6 +27,7 @@ from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.schedule import Schedule
 from pynori.documents.stream.readers import Departure
 from pynori.errors import Conflict, InvalidArgument, StorageFailed
+from pynori.etl.binding import Sighting
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.ownership import Owned, other_data, unclaimed
@@ -179,6 +181,25 @@ class ParquetTarget(Target):
         for table in tables:
             for reservation in self._reservations_of(table):
                 reservation.release()
+
+    def inspect(self) -> dict[str, Sighting]:
+        """Look for a file of each table. Files of version 1 do not depend on each other, and may be taken away."""
+        if self._format == 1 or self.setting.read_owned() is None:
+            return {}
+        self.open()
+        address = self.address(self.setting.string)
+        return {
+            table: Sighting(f"the table '{table}' in {address}", is_empty=self._lacks_files(table))
+            for table in self.memory.get("Tables", ())
+        }
+
+    def filled_parts(self, entry: Entry) -> Iterable[str]:
+        _, loads = entry
+        return {load.name for load in loads}
+
+    def _lacks_files(self, table: str) -> bool:
+        """Return whether some destination shows that it has no file of a table."""
+        return any(not _may_have_files(destination, _escaped(table)) for destination in self._destinations)
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Build the rows of all entries and group them by partition, and then write one file for each partition."""
@@ -379,12 +400,9 @@ class ParquetTarget(Target):
         except Refused:
             return  # no document gets there
         for destination in self._destinations:
-            try:
+            names: Iterable[str] = ()
+            with _unless_denied():
                 names = destination.files(_escaped(table), depth=_PATH_SIZE_MAX)
-            except StorageFailed as error:
-                if "AccessDenied" not in str(error):
-                    raise
-                continue
             yield from ((destination, name) for name in names if name.endswith(ending))
 
     def _write_deletions(self, entries: Sequence[Entry], tables: dict[str, Types], version: int) -> None:
@@ -441,6 +459,26 @@ def _destinations(string: Definition) -> dict[str, Definition]:
         for kind, settings in settings_by_kind
         if isinstance(settings, dict) and not settings.get("Disabled")
     }
+
+
+@contextmanager
+def _unless_denied() -> Iterator[None]:
+    """End the block without an error if the task may not list a bucket."""
+    try:
+        yield
+    except StorageFailed as error:
+        if "AccessDenied" not in str(error):
+            raise
+
+
+def _may_have_files(destination: Destination, folder: str) -> bool:
+    """Return whether a Parquet file is in or below a folder, or the task may not look. Stops at the first one."""
+    with _unless_denied():
+        entries = destination.list(folder)
+        subfolders = (f"{folder}/{entry.name}" for entry in entries if entry.is_folder)
+        has_file = any(entry.name.endswith(".parquet") and not entry.is_folder for entry in entries)
+        return has_file or any(_may_have_files(destination, subfolder) for subfolder in subfolders)
+    return True
 
 
 def _check_columns(table: Definition) -> None:

@@ -19,6 +19,7 @@ from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
+from pynori.etl.binding import Sighting
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.ownership import ANY_COLUMN, Owned, other_data, unclaimed
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
@@ -85,6 +86,10 @@ class SqlTarget(HalvingTarget):
         loaded = {to_lower(name) for name in setting.transform.loaded()}
         self._tables = [table for table in listed if to_lower(table.name) in loaded]
         self._task_tables = listed
+        inspected = {to_lower(table.name) for table in self._tables if not table.is_insert_only}
+        self._parts_by_load = {
+            name: to_lower(name) for name in setting.transform.loaded() if to_lower(name) in inspected
+        }
         self._unsent = UnsentChanges(self.read_unsent, [])  # of the present batch
         self._taken_over: dict[str, set[str]] = {}  # by lower-case table, deleted ids whose rows are another script's
         self._has_attachments = setting.transform.mentions("loadAttachment")
@@ -227,6 +232,34 @@ class SqlTarget(HalvingTarget):
                 for id in self._dialect.first_ids_with_value(described.relation, described.layout, column, default):
                     description = f"values in the column '{column.name}' of '{table.name}', in rows"
                     raise other_data(str(self._dialect.address), description, id)
+
+    def inspect(self) -> dict[str, Sighting]:
+        """Look at each table except the insert-only ones, whose rows another program may consume."""
+        self.open()
+        assert self._dialect is not None
+        self._relations = {}  # a table may have been altered
+        with sql_errors(self._dialect.address, "cannot read from"):
+            return {to_lower(table.name): self._sighting(table) for table in self._tables if not table.is_insert_only}
+
+    def filled_parts(self, entry: Entry) -> Iterable[str]:
+        _, loads = entry
+        return {self._parts_by_load[load.name] for load in loads if load.name in self._parts_by_load}
+
+    def _sighting(self, table: Table) -> Sighting:
+        dialect = self._dialect
+        assert dialect is not None
+        relation = self._find_relation(table)
+        is_empty = None
+        if self.setting.read_owned() is not None:
+            is_empty = not dialect.first_ids(relation) and not self._follows_deletions(table)
+        title = f"the table '{table.name}' in {dialect.address}"
+        return Sighting(title, dialect.catalog.identity(relation.quoted), is_empty)
+
+    def _follows_deletions(self, table: Table) -> bool:
+        """Return whether the task's own deletions can cascade to a table, and so may have emptied it."""
+        name = self._target_table(table).layout.name
+        keys = (key for parent in self._tables_of_task().values() for key in parent.references)
+        return any(key.table == name and key.follows_deletion for key in keys)
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries, and return those that failed.
@@ -603,13 +636,19 @@ class SqlTarget(HalvingTarget):
     def _relation(self, table: Table) -> Relation:
         return self._target_table(table).relation
 
+    def _find_relation(self, table: Table) -> Relation:
+        """Look a table up in the catalog. Raises: SqlFailed."""
+        assert self._dialect is not None
+        relation = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
+        if relation is None:
+            raise SqlFailed(f"there is no table '{table.name}' in {self._dialect.address}. Create it.")
+        return relation
+
     def _target_table(self, table: Table) -> TargetTable:
         """Return the description of a table, which is read from the catalog once for each batch. Raises: SqlFailed."""
         assert self._dialect is not None
         if table not in self._relations:
-            relation = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
-            if relation is None:
-                raise SqlFailed(f"there is no table '{table.name}' in {self._dialect.address}. Create it.")
+            relation = self._find_relation(table)
             may_load = partial(self.setting.transform.may_load, table.name)
             owned = self.setting.read_owned()
             filled = None if owned is None else owned.get(to_lower(table.name), ())

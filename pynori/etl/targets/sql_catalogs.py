@@ -72,6 +72,10 @@ class Catalog(ABC):
     @abstractmethod
     def references(self, table: str) -> list[Reference]: ...
 
+    def identity(self, table: str) -> str:
+        """Return what tells a table from others of its name and outlasts ALTER TABLE, or "" if there is nothing."""
+        return ""
+
     def constant_defaults(self, table: str) -> dict[str, str]:
         """Return the SQL for each column's default, by name. Expressions are left out, since their values may vary."""
         defaults = {name: "NULL" if default is None else default for name, default in self._defaults(table)}
@@ -139,6 +143,11 @@ class PostgreSqlCatalog(Catalog):
         FROM (SELECT %s::oid UNION SELECT relid::oid FROM pg_partition_tree(%s::oid)) tables (relid)
         WHERE current_setting('track_counts')::boolean
     """
+
+    def identity(self, table: str) -> str:
+        """Return the table's oid, which a standby and pg_upgrade keep. A view has no rows to lose."""
+        rows = self._rows("SELECT oid::text FROM pg_class WHERE oid = to_regclass(%s) AND relkind IN ('r', 'p')", table)
+        return rows[0][0] if rows else ""
 
     def schema_and_name(self, table: str) -> tuple[str, str]:
         """Return which existing table a quoted name stands for under this connection's search path."""

@@ -17,7 +17,7 @@ def choices_of(request: Request) -> Choices:
     records_ownership = not request.is_from_ravendb_client
     for choice in ("keep", "restart", None):
         if on_change == choice:
-            return Choices(choice, replaces, records_ownership, request.texts("reset"))
+            return Choices(choice, replaces, records_ownership, request.texts("reset"), request.flag("leavedropped"))
     raise InvalidArgument(f"onChange must be keep or restart, got {on_change!r:.40}")
 
 

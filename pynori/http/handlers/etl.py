@@ -19,6 +19,7 @@ from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.task_definitions import json_to_edit
 from pynori.errors import InvalidArgument
+from pynori.etl.binding import ACCEPTANCES
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -175,8 +176,14 @@ async def _present_vector(request: Request) -> str:
 
 
 async def reset(request: Request) -> Response:
-    """Have an ETL task, or one of its scripts, start again from the beginning."""
+    """Have an ETL task, or one of its scripts, start again; with `keepPosition`, only accept its present target."""
     script = request.text("transformationname")
+    keeps_position = request.flag("keepposition", False)
+
+    def accept_target(record: Record, kind: EtlKind, task: dict[str, Any]) -> None:
+        if script or not isinstance(kind, OutgoingKind):
+            raise InvalidArgument("the position can be kept only for a whole ETL task, not for a script or a CDC sink")
+        task[ACCEPTANCES] = (task.get(ACCEPTANCES) or 0) + 1
 
     def change(record: Record, kind: EtlKind, task: dict[str, Any]) -> None:
         task[GENERATIONS] = generations = generations_of(kind, task)
@@ -185,7 +192,7 @@ async def reset(request: Request) -> Response:
         for name in [script] if script else generations:
             generations[name] = new_generation(record, generations[name])
 
-    return await _change_task(request, change)
+    return await _change_task(request, accept_target if keeps_position else change)
 
 
 async def retry(request: Request) -> Response:

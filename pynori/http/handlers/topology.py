@@ -12,6 +12,7 @@ from typing import Any
 
 import pynori
 from pynori.cluster.model import strong
+from pynori.cluster.model.records import values_id
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.cluster.state.roll_call import abstaining_nodes
 from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, PynoriError, Unavailable
@@ -59,7 +60,7 @@ def license_status(request: Request) -> Response:
 
 
 def database(request: Request) -> Response:
-    """Return the nodes of a database, from which a client chooses."""
+    """Return the nodes of a database, from which a client chooses; with `identity`, DatabaseIdentity."""
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
     state = request.server.state
@@ -68,10 +69,14 @@ def database(request: Request) -> Response:
     cluster_id: dict[str, Any] = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
     if (shard_map := state.sharded.get(name)) is not None:
         topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
+        if request.flag("identity"):
+            topology["DatabaseIdentity"] = shard_map.id
         return json_response({**topology, "HasStrongShards": True} if shard_map.is_strong else topology)
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     topology = state.shapes.database_topology(name, request.base_url(), request.node_urls()) | cluster_id
+    if request.flag("identity"):
+        topology["DatabaseIdentity"] = values_id(state.records.shared(name))
     if strong.is_strong(state.records.shared(name)):
         topology["Consistency"] = strong.STRONG
         _put_leader_first(request, name, topology["Nodes"])

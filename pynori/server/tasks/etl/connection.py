@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from pynori.errors import OperationCanceled
+from pynori.etl.binding import Sighting
 from pynori.etl.ownership import Owned
 from pynori.etl.script import Entry, Failed
 from pynori.etl.targets.base import Target
@@ -51,6 +52,17 @@ class TargetConnection:
         if self._stalled_since_ms is None:
             self._stalled_since_ms = self._clock.monotonic_ms()
         return await self._call(partial(self._target.claims, entries))
+
+    async def inspect(self) -> dict[str, Sighting]:
+        """Return what the target shows, as `Target.inspect` does. Only a call that lasts counts as a stall."""
+        self.is_open = True
+        stalled_since_ms = self._stalled_since_ms
+        if stalled_since_ms is None:
+            self._stalled_since_ms = self._clock.monotonic_ms()
+        try:
+            return await self._call(self._target.inspect)
+        finally:
+            self._stalled_since_ms = stalled_since_ms
 
     async def load(self, entries: list[Entry], failures_max: int) -> list[Failed]:
         """Write the entries as `Target.load` does, and return those that the target has refused."""

@@ -16,7 +16,8 @@ from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, PynoriError
-from pynori.etl.ownership import EVERY_NAME, MARK
+from pynori.etl.binding import ACCEPTANCES
+from pynori.etl.ownership import DROPPED, EVERY_NAME, MARK
 from pynori.letters import to_lower
 from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, OBJECT, TEXT, typed
 from pynori.server.tasks.etl.pipeline import (
@@ -58,8 +59,8 @@ class EtlKind(ABC):
 
     def validate(self, task: dict[str, Any]) -> dict[str, Any]:
         """Check a definition, and return it as it is stored. Raises: InvalidArgument."""
-        field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
-        field_types[MARK] = TEXT
+        field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, ACCEPTANCES, FAILURES_MAX), NUMBER)
+        field_types |= {MARK: TEXT, DROPPED: OBJECT}
         task = typed(
             task, **field_types, **{GENERATIONS: NAMED_NUMBERS, RETRIED_IDS: NAMED_TEXTS, OWNED: OBJECT, SINCE: TEXT}
         )
@@ -223,8 +224,9 @@ class CdcSinkKind(EtlKind):
         return [CdcSink(site, task, connection_string)]
 
 
+RAVEN_ETL: Final = OutgoingKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL")
 OUTGOING_KINDS: Final = (
-    OutgoingKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL"),
+    RAVEN_ETL,
     OutgoingKind("SqlEtl", "SqlEtls", "Sql", "SQL ETL"),
     OutgoingKind("OlapEtl", "OlapEtls", "Olap", "OLAP ETL"),
     OutgoingKind("QueueEtl", "QueueEtls", "Queue", "Queue ETL"),

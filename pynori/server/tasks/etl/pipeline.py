@@ -25,8 +25,9 @@ from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, jso
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
+from pynori.etl.binding import ACCEPTANCES, Binding
 from pynori.etl.folders import Folders
-from pynori.etl.ownership import MARK, Owned, merged
+from pynori.etl.ownership import DROPPED, MARK, Owned, merged
 from pynori.letters import to_lower
 from pynori.parts.runner import Task
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -44,8 +45,11 @@ GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = "Generations", "Retries", "Discard
 OWNED: Final = "Owned"  # what the task may replace and delete; see `etl/ownership.py`
 SINCE: Final = "Since"  # the database's change vector when the task was created, if it skips older deletions
 REPLACES: Final = "Replaces"  # which documents the rows of a CDC sink may take over; see `cdc_ownership.py`
-STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, MARK, REPLACES, SINCE)
+STEERING: Final = (GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS, OWNED, MARK, DROPPED, ACCEPTANCES, REPLACES, SINCE)
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
+BREACH_ADVICE: Final = (
+    "Run `pynori etl reset` to send everything again, or add --keep-position to send only later changes."
+)
 
 
 class Failure(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
@@ -203,8 +207,12 @@ class Pipeline(Task):
             raise Unavailable("the task has moved to another node")
 
     def is_stopped(self, progress: Progress) -> bool:
-        """Return whether so many documents have failed that it has to wait for a retry."""
-        return self.failures_left(progress) < 0
+        """Return whether it waits for the user, because its target is another or too many documents have failed."""
+        return bool(self.breach(progress)) or self.failures_left(progress) < 0
+
+    def breach(self, progress: Progress) -> str:
+        """Return why a position does not hold for the target any more, or "" if nothing says so."""
+        return Binding.of(progress.position, self.task).breach
 
     def failures_left(self, progress: Progress) -> int:
         """Return how many more documents can fail without stopping it.
@@ -236,6 +244,9 @@ class Pipeline(Task):
     def problems(self) -> list[Problem]:
         """Return what `/health` shows. Only the node that runs the pipeline asks."""
         progress = self.stored()
+        if breach := self.breach(progress):
+            text = f"{self.title} has stopped, because {breach}"
+            return [Problem(f"etl-target/{self.first_id}/{self.name}", text, BREACH_ADVICE)]
         key = f"etl-documents/{self.first_id}/{self.name}"
         advice = (
             "The task's page in the Studio lists them, as does `pynori etl failures`. "
@@ -272,6 +283,8 @@ class Pipeline(Task):
         return read_status(self.site.state, self.site.database.name, self.first_id)
 
     def _why_stopped(self) -> str:
+        if breach := self.breach(self.stored()):
+            return f"stopped, because {breach}. {BREACH_ADVICE}"
         if len(self.stored().failures) > limits.ETL_FAILURES_MAX > self.failures_max:
             return (
                 f"stopped, because more than ETL_FAILURES_MAX ({limits.ETL_FAILURES_MAX}) documents wait or have failed"

@@ -13,7 +13,8 @@ from typing import Any, Literal
 
 from pynori.cluster.model.records import Record
 from pynori.errors import Conflict, InvalidArgument
-from pynori.etl.ownership import MARK, with_any_column, without_any_column
+from pynori.etl.binding import ACCEPTANCES
+from pynori.etl.ownership import DROPPED, MARK, with_any_column, without_any_column
 from pynori.runtime.system.rand import SystemRand
 from pynori.server.tasks.etl.kinds import CDC_SINK, Definition, EtlKind
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, OWNED, REPLACES, RETRIES, SINCE
@@ -27,6 +28,7 @@ class Choices:
     replaces: bool  # the task may replace what its target already has
     records_ownership: bool  # False keeps RavenDB's meaning: a task that has no such record owns all it writes to
     resets: Collection[str] = ()  # the pipelines that start again in any case
+    leaves_dropped: bool = False  # what the task no longer writes may stay in another document database
 
 
 def steering_of_new(record: Record, kind: EtlKind, task: Definition, choices: Choices) -> dict[str, Any]:
@@ -51,6 +53,7 @@ def steering_of_changed(
     generations = generations_of(kind, earlier)
     redefined: Collection[str] = generations if is_moved else ()
     earlier_names: list[str] = []
+    valid: Definition | None = None
     with suppress(InvalidArgument):  # An invalid task came with a database record, and has never run.
         valid = kind.validate(dict(earlier))
         earlier_names = kind.written_names(valid)
@@ -69,6 +72,10 @@ def steering_of_changed(
         else generations[name]
         for name in kind.pipeline_names(task)
     }
+    if acceptances := (earlier.get(ACCEPTANCES) or 0) + (is_moved and kind is not CDC_SINK):
+        steering[ACCEPTANCES] = acceptances
+    if valid is not None and MARK in earlier and (not is_moved or choices.replaces):
+        steering |= _dropped_field(valid, task, choices)
     if SINCE in earlier:
         steering[SINCE] = "" if choices.replaces else earlier[SINCE]
 
@@ -87,6 +94,24 @@ def steering_of_changed(
     if kind is CDC_SINK:
         steering[REPLACES] = _replacement(task, earlier, steering[GENERATIONS][""], choices)
     return steering
+
+
+def _dropped_field(earlier: Definition, task: Definition, choices: Choices) -> dict[str, Any]:
+    """Return the field that lists the extensions which a change leaves in another document database.
+
+    Raises Conflict if the change leaves any output there, and the user has not chosen that.
+    """
+    from pynori.etl import dropped
+
+    outputs = dropped.dropped_outputs(earlier, task)
+    if outputs and choices.records_ownership and not choices.leaves_dropped:
+        raise Conflict(
+            f"the task '{earlier['Name']}' would no longer update or delete {dropped.describe(outputs)} in its target. "
+            "Add --leave-dropped to `pynori etl update` (leaveDropped=true over HTTP). They then stay there until you "
+            "run `pynori etl verify --repair`."
+        )
+    extensions = dropped.extensions_after(earlier, task, outputs)
+    return {DROPPED: extensions} if extensions else {}
 
 
 def _mark_field(kind: EtlKind, earlier: Definition) -> dict[str, str]:

@@ -66,6 +66,9 @@ class Run:
         writer = self.writer
         await self._begin()
         while not self._is_superseded:
+            if self._pipeline.breach(writer.progress):
+                await self._stay_stopped()
+                break
             await self._retry_waiting_documents()
             if self._pipeline.is_stopped(writer.progress):
                 await writer.connection.disconnect()
@@ -73,8 +76,8 @@ class Run:
                 continue
 
             next_batch = self._reader.read_ahead()
-            housekeeping_ms = limits.ETL_TEND_INTERVAL_MS if writer.needs_housekeeping else math.inf
-            await self._wait_for([next_batch, self.resends.next], min(housekeeping_ms, self._retry_schedule.left_ms()))
+            timeout_ms = min(writer.ms_until_housekeeping(), self._retry_schedule.left_ms())
+            await self._wait_for([next_batch, self.resends.next], timeout_ms)
             if next_batch.done() and not self._is_superseded:
                 await self._write_whole(self._reader.take())
                 if writer.has_ended_early:
@@ -90,6 +93,14 @@ class Run:
         self.resends.close()
         with closing(self._reader):
             await self.writer.close(reason)
+
+    async def _stay_stopped(self) -> None:
+        """Wait after a breach. The user's choice changes the definition, which replaces the pipeline."""
+        self._pipeline.is_working = True
+        if self.writer.progress is not self.writer.stored:
+            await self.writer.store()
+        await self.writer.connection.disconnect()
+        await self._wait_for([], math.inf)
 
     async def _begin(self) -> None:
         """Adapt the stored position to this instance, carry out users' requests, and check for a backlog."""

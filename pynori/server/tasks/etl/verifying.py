@@ -32,12 +32,14 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.operations import Operation
 from pynori.server.tasks.etl.cdc_shards import holdings_of
 from pynori.server.tasks.etl.cdc_sinks import CdcSink
+from pynori.server.tasks.etl.kinds import RAVEN_ETL
 from pynori.server.tasks.etl.part import DatabaseEtl
-from pynori.server.tasks.etl.pipeline import Pipeline
+from pynori.server.tasks.etl.pipeline import BREACH_ADVICE, Pipeline
 from pynori.server.tasks.etl.script_pipeline import ScriptPipeline, check_channel
 from pynori.sql.postgresql import Interrupt, Session
 from pynori.verify.captured import CapturedComparison
 from pynori.verify.documents import DocumentComparison
+from pynori.verify.leftovers import LeftoverComparison, may_have_leftovers
 from pynori.verify.outgoing import Sides
 from pynori.verify.report import Options
 from pynori.verify.tables import TableComparison
@@ -114,6 +116,8 @@ class Verifying:
             return "the task was changed or has moved to another node"
         if not pipeline.is_enabled:
             return "the task is disabled"
+        if breach := pipeline.breach(pipeline.stored()):
+            return f"the task has stopped, because {breach}. {BREACH_ADVICE}"
         return "the task is stopped by failed documents" if pipeline.is_stopped(pipeline.stored()) else ""
 
     @with_our_errors
@@ -127,7 +131,7 @@ class Verifying:
             verification.run(partial(self._sink_comparisons, sink, session))
 
     def _script_comparisons(self) -> Iterator[Comparison]:
-        """Yield a comparison of the source and the target for each script of the task."""
+        """Yield a comparison of the source and the target for each script, and one for what the task has dropped."""
         for script in self._pipelines:
             assert isinstance(script, ScriptPipeline)
             # With the script's own identity, its transactions would wait for the lock that the task takes.
@@ -139,6 +143,10 @@ class Verifying:
                 setting, _Sending(self, script), neighbours, [*map(_source_of, others)], self._options, self.respellings
             )
             yield _COMPARISONS[script.target_class](sides)
+            if script.target_class is DocumentTarget and script is self._pipelines[-1]:
+                written = frozenset(RAVEN_ETL.written_names(script.task))
+                if may_have_leftovers(setting, written):
+                    yield LeftoverComparison(setting, sides.task, written, self._options)
 
     def _sink_comparisons(self, sink: CdcSink, session: Session) -> Iterator[Comparison]:
         """Yield a comparison of the rows and the documents for each enabled root table of a CDC sink."""

@@ -2,21 +2,27 @@
 
 A position is stored only after its batch is in the target, so a batch may be sent twice but is never skipped. Documents
 that fail are listed in the progress. A batch ends early at the failure that makes the list too long.
+
+The position must still belong to the target (`etl/binding.py`). The writer checks that before each batch, and now and
+then while there are none. After a breach it writes no further batch.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
+from contextlib import closing, suppress
 from typing import Final
 
 from msgspec.structs import replace
-from pynori_core.documents import key_of
+from pynori_core.documents import StoredDocument, key_of
 
 from pynori import limits
-from pynori.errors import Conflict, OperationCanceled
+from pynori.errors import Conflict, OperationCanceled, PynoriError
+from pynori.etl.binding import WITNESSES_MAX, Binding, Sighting
 from pynori.etl.script import Entry, Failed
-from pynori.etl.source import Extension
+from pynori.etl.source import Extension, Position
 from pynori.etl.targets.base import Target
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
@@ -26,8 +32,10 @@ from pynori.server.tasks.etl.connection import TargetConnection
 from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
 from pynori.server.tasks.etl.siblings import Siblings
+from pynori.text.filters import lower
 
 TARGET_MEMORY: Final = "Target"  # the field of a position that holds `Target.memory`
+IDLE_CHECK_INTERVAL_MS: Final = 60_000  # between two looks at a target that gets no batches
 
 
 class BatchWriter:
@@ -48,6 +56,7 @@ class BatchWriter:
         self.stored = progress  # what the cluster has acknowledged
         self._maybe_stored = [progress]  # what the cluster may have, if only this writer stores anything
         self._stored_ms = self._clock.monotonic_ms()
+        self._inspected_ms = self._clock.monotonic_ms()
         self._writing: asyncio.Task[Batch | None] | None = None
         self.has_ended_early = False  # a batch was not written to its end, so the next one does not follow it
 
@@ -75,7 +84,8 @@ class BatchWriter:
     async def write_repair(self, entries: list[Entry], surrendered: frozenset[str]) -> list[Failed]:
         """Write entries for a verification, and return those that the target has refused.
 
-        They are not added to the failed documents, since that could stop the task.
+        They are not added to the failed documents, since that could stop the task. A repair does not rely on the
+        position, so the binding is not checked.
         """
         refused: list[Failed] = []
 
@@ -95,11 +105,26 @@ class BatchWriter:
         return refused
 
     @property
-    def needs_housekeeping(self) -> bool:
-        return self.progress is not self.stored or self.connection.is_open
+    def _binding(self) -> Binding:
+        return Binding.of(self.progress.position, self._pipeline.task)
+
+    def ms_until_housekeeping(self) -> float:
+        """Return how long the run may wait before it calls `do_housekeeping`."""
+        if self.progress is not self.stored or self.connection.is_open:
+            return min(limits.ETL_TEND_INTERVAL_MS, self._ms_until_idle_check())
+        return self._ms_until_idle_check()
+
+    def _ms_until_idle_check(self) -> float:
+        if not self._binding.parts:
+            return math.inf
+        return max(0, self._inspected_ms + IDLE_CHECK_INTERVAL_MS - self._clock.monotonic_ms())
 
     async def do_housekeeping(self) -> None:
-        """Store a position that has only passed over other collections, and end an idle connection, if it is time."""
+        """Check the binding, store a position that has only moved, and end an idle connection, if it is time."""
+        if not self._ms_until_idle_check():
+            with suppress(PynoriError):  # An outage is no problem until there is something to send.
+                await self._check_binding()
+            await self.connection.disconnect()
         is_store_due = self._clock.monotonic_ms() - self._stored_ms >= limits.ETL_TEND_INTERVAL_MS
         is_idle = self.connection.idle_ms() >= limits.ETL_TEND_INTERVAL_MS
         if is_store_due and self.progress is not self.stored:
@@ -134,9 +159,14 @@ class BatchWriter:
         target.sequence = self.progress.loaded
         refused: list[Failed] = []
         postponed = None
+        sightings: dict[str, Sighting] = {}
         if any(target.takes_deletions or loads for _, loads in entries):
             if target.has_cascades and batch.is_last:
                 await self.siblings.wait_briefly(entries)
+            sightings = await self._check_binding()
+            if self._binding.breach:
+                self.has_ended_early = True
+                return None
             self._note_overflow()
             has_backlog = not batch.is_last and not self._pipeline.has_overflowed
             refused = await self._load(entries, failures_max, has_backlog)
@@ -148,8 +178,47 @@ class BatchWriter:
         written = batch._replace(entries=entries, failed=failed)
         if len(failed) >= failures_max and batch.span is not None:
             written = self._end_at_failure(written, failures_max)
-        await self._record(written, refused)
+        await self._record(written, refused, await self._binding_after(written, sightings))
         return postponed
+
+    async def _check_binding(self) -> dict[str, Sighting]:
+        """Look at the target, store the breach if there is one, and return what the target has shown."""
+        self._inspected_ms = self._clock.monotonic_ms()
+        self._target.memory = self.progress.position.get(TARGET_MEMORY, {})
+        sightings = await self.connection.inspect()
+        binding = self._binding.checked(sightings, self._is_unchanged)
+        if binding.breach:
+            self.progress = replace(self.progress, position=self.progress.position | binding.stored())
+            await self.store()
+        return sightings
+
+    def _is_unchanged(self, id: str) -> bool:
+        """Return whether the source has a document in a version that the position has passed."""
+        with closing(self._database.snapshot()) as snapshot:
+            item = snapshot.newest(id)
+            position = Position.of(self.progress.position, self._database)
+            return item is not None and item.kind == "DOCUMENT" and position.has_passed(item.etag, item.change_vector)
+
+    async def _binding_after(self, batch: Batch, sightings: dict[str, Sighting]) -> Binding:
+        """Return the binding after a written batch. sightings: from before the batch, so a later replacement shows."""
+        binding = self._binding
+        failed_ids = {failed.change.id for failed in batch.failed}
+        filled: dict[str, list[str]] = {}
+        for entry in batch.entries:
+            change = entry[0]
+            if isinstance(change, StoredDocument) and change.id not in failed_ids:
+                for name in self._target.filled_parts(entry):
+                    if len(ids := filled.setdefault(name, [])) < WITNESSES_MAX:
+                        ids.append(change.id)
+        unproven = [name for name in filled if name not in sightings or sightings[name].is_empty]
+        if unproven:  # Rows need not show in the part that they are written to, as with a trigger that diverts them.
+            later: dict[str, Sighting] = {}
+            with suppress(PynoriError):  # The batch is written, and must be recorded in any case.
+                later = await self.connection.inspect()
+            sightings = later | sightings
+            filled |= {name: [] for name in unproven if name not in later or later[name].is_empty}
+        changed_ids = set(map(lower, failed_ids.union(change.id for change, _ in batch.entries)))
+        return binding.after(sightings, changed_ids, filled)
 
     def _end_at_failure(self, batch: Batch, failure_count: int) -> Batch:
         """Cut a batch off after the failure with the number `failure_count`, and note that it has ended early."""
@@ -160,7 +229,7 @@ class BatchWriter:
         start, _ = batch.span
         return Batch(batch.entries_up_to(etag), failed, (start, start.moved(etag, "", self._database)), batch.is_last)
 
-    async def _record(self, batch: Batch, refused: list[Failed]) -> None:
+    async def _record(self, batch: Batch, refused: list[Failed], binding: Binding) -> None:
         """Add a written batch to the progress. Its `failed` include those that the target has `refused`."""
         before = self.progress
         sent_count = len(batch.entries) - sum(failed in refused for failed in batch.failed)
@@ -169,6 +238,8 @@ class BatchWriter:
             position |= batch.span[1].stored(self._database)
         if self._target.memory:
             position[TARGET_MEMORY] = self._target.memory
+        if binding.parts:
+            position |= binding.stored()
         self.progress = replace(
             before,
             position=position,
