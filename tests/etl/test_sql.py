@@ -196,6 +196,31 @@ def test_a_case_insensitive_column_follows_an_id_that_is_saved_in_another_case(d
     assert sql.execute("SELECT n FROM t") == [(2,)]
 
 
+def test_a_number_fails_in_a_column_that_would_round_it_unasked(db, sql):
+    is_sqlite = sql.url.startswith("sqlite")
+    sql.execute("CREATE TABLE t (id varchar(50) PRIMARY KEY, wide double precision, whole decimal(30, 0))")
+    numbers = {
+        "exact": ("9007199254740992", "7.0"),
+        "fraction": ("0.1234567890123456789012", "7"),
+        "power": ("1e23", "7"),
+        "odd": ("9007199254740993", "7"),
+        "long": ("1", "1234567890123456789.5"),
+        "updated": ("1", "7"),
+    }
+
+    def put(id, wide, whole):
+        db.put_text(id, f'{{"wide": {wide}, "whole": {whole}, "@metadata": {{"@collection": "Orders"}}}}')
+
+    for id, (wide, whole) in numbers.items():
+        put(id, wide, whole)
+    db.define_sql(sql.url, "loadTot({ wide: this.wide, whole: this.whole })", "t")
+    db.settle()
+    put("updated", "1", "18446744073709551615" if is_sqlite else "7.5")
+    db.settle()
+    assert sorted(id for id, error in db.failures().items() if "would round" in error) == ["long", "odd", "updated"]
+    assert sql.execute("SELECT whole FROM t") == [(7,)] * 4
+
+
 @pytest.mark.parametrize("start", ["", "for (const each of [1]) load('none');"])
 def test_long_numbers_keep_their_digits(db, sql, start):
     numbers = {"a": "9223372036854775807", "b": "18446744073709551615", "c": "-1234567890.123456789012345678"}

@@ -22,6 +22,7 @@ from pynori.errors import SqlFailed
 from pynori.etl.targets.base import METADATA, Refused, encode
 from pynori.etl.targets.sql_catalogs import Catalog, Layout, MySqlCatalog, PostgreSqlCatalog, Reference, SqliteCatalog
 from pynori.etl.targets.sql_faults import refusal_of
+from pynori.etl.targets.sql_numbers import exactness_test
 from pynori.letters import to_lower
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.sql.addresses import Kind, SqlAddress
@@ -246,6 +247,7 @@ class Dialect(ABC):
         if not rows:
             return
         fields = self.columns_of(relation, rows[0])
+        self._refuse_changed_numbers(fields, rows)
         values = [list(map(itemgetter(name), rows)) for name in fields.values()]
         self._insert(relation, [relation.id_column, *fields], [ids, *values], skips)
 
@@ -263,6 +265,7 @@ class Dialect(ABC):
         Returns how many rows were updated. Those that had the values already may not count.
         """
         fields = self.columns_of(relation, rows[0])
+        self._refuse_changed_numbers(fields, rows)
         # Text columns of the key are updated too, since a collation can take two spellings of a key for equal.
         spelled = {column for column in key if _is_text(column)}
         spelled = {column for column in spelled if not layout.attributes[column.name].is_automatic}
@@ -295,6 +298,21 @@ class Dialect(ABC):
     @abstractmethod
     def _differs(self, column: Column, layout: Layout, default: str) -> str:
         """Return the condition that a column does not have the value of its constant default."""
+
+    def _refuse_changed_numbers(self, fields: dict[Column, str], rows: Sequence[dict[str, Any]]) -> None:
+        """Raise Refused if a column would store another number than a row has (see `sql_numbers.py`)."""
+        for column, name in fields.items():
+            column_type = column.rounding_type or column.type
+            is_exact = exactness_test(self.address.kind, column_type)
+            if is_exact is None:
+                continue
+            for row in rows:
+                value = _unwrapped(row[name])
+                if isinstance(value, int | Decimal) and not is_exact(value):
+                    raise Refused(
+                        f"the column '{column.name}' ({column_type}) would round {value!s:.40}. Change its type, or "
+                        "round the number in the script."
+                    )
 
     def _refusal(self, error: Exception) -> Refused:
         """Return what an error means for the documents. Raises the error again if it is an outage."""
@@ -417,6 +435,7 @@ class PostgreSql(Dialect):
         casts = [self._escaped(layout.attributes[column.name].cast) for column in (relation.id_column, *fields)]
         if key or not fields or not all(casts):
             return super().update(relation, layout, ids, rows, absent, key)
+        self._refuse_changed_numbers(fields, rows)
         arrays = [_strings(ids)]
         for column, name in fields.items():
             arrays.append(_strings(self._literals(column, list(map(itemgetter(name), rows)))))
