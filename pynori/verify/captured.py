@@ -106,6 +106,11 @@ class CapturedComparison(Comparison):
             findings |= self._compare_in_halves(ids[start : start + limits.CDC_REFRESH_DOCUMENTS_MAX])
         return findings
 
+    def field_names(self) -> set[str]:
+        tables = list(self._root.walk())
+        attachments = (column.name for table in tables for column in table.attachments)
+        return set(map(to_lower, (*(name for table in tables for name in table.mapped_names()), *attachments)))
+
     def barrier(self) -> Callable[[], bool]:
         lsn = self._committed_lsn()
 

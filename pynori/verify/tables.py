@@ -92,6 +92,10 @@ class TableComparison(OutgoingComparison):
     def close(self) -> None:
         self._target.close()
 
+    def field_names(self) -> set[str]:
+        with self._target.reader.transaction(keeps=False):
+            return {to_lower(name) for table in self._target.tables for name in self._target.relation(table).columns}
+
     def compare_entries(self, entries: Sequence[Entry]) -> Findings:
         findings: Findings = {}
         self._defaults = {}

@@ -16,7 +16,8 @@ from contextlib import closing
 from typing import Final, NamedTuple, Protocol
 
 from pynori import limits
-from pynori.errors import Unavailable
+from pynori.errors import InvalidArgument, Unavailable
+from pynori.letters import to_lower
 from pynori.runtime.scheduling import jobs, threads
 from pynori.runtime.time.clock import Clock
 from pynori.text.filters import lower
@@ -77,6 +78,10 @@ class Comparison(ABC):
     def repair(self, findings: Findings) -> dict[str, str]:
         """Have the task write these documents again. Return the target's refusals by id. Raises: Unavailable."""
 
+    def field_names(self) -> set[str] | None:
+        """Return the lower-case names of all columns or properties that it can compare, or None if any name may be."""
+        return None
+
     def can_repairs_cascade(self) -> bool:
         """Return whether the repair of one document can delete or change the data of another."""
         return False
@@ -106,6 +111,8 @@ class Verification:
 
         If a repair may have cascaded to other rows, everything is compared again, in at most PASSES_MAX passes.
         """
+        if self._options.ignore:
+            self._check_ignored_names(make_comparisons())
         for _ in range(PASSES_MAX):
             repairs = [difference for difference in self.report.differences if difference.is_repaired]
             self.report = Report(repaired=self.report.repaired, differences=repairs)
@@ -117,6 +124,19 @@ class Verification:
                 return
             self.has_repeated = True
         self.report.obstacles.append(MAY_HAVE_CASCADED)
+
+    def _check_ignored_names(self, comparisons: Iterator[Comparison]) -> None:
+        """Raise InvalidArgument for an ignored name that no comparison has. It is probably misspelt."""
+        known: set[str] = set()
+        for comparison in comparisons:
+            with closing(comparison):
+                names = comparison.field_names()
+            if names is None:
+                return
+            known |= names
+        for name in self._options.ignore:
+            if to_lower(name) not in known:
+                raise InvalidArgument(f"cannot ignore '{name[:60]}', since the task has no such column or property")
 
     def _run_comparison(self, comparison: Comparison) -> None:
         """Scan both sides, and settle the suspects whenever SUSPECTS_MAX have gathered and at the end."""

@@ -181,6 +181,9 @@ def test_rows_are_compared_as_the_target_converts_them_and_repaired(db, sql):
     limited = verify(db, "--limit=1", "--ignore=CODE", "--unknown=ignore")
     assert (len(limited["Differences"]), sum(limited["Counts"].values())) == (1, 6)
 
+    misspelt = CliRunner().invoke(command, ["verify", db.url, "task", "--repair", "--ignore=cod"])
+    assert misspelt.exit_code and "cannot ignore 'cod'" in misspelt.output
+
     report = verify(db, "--repair")
     assert (found(report), list(unrepaired(report)), report["Repaired"]) == (expected, ["theirs/1"], 7)
     assert verify(db, "--repair", "--unknown=delete")["Outcome"] == "Equal"
