@@ -27,6 +27,17 @@ def spoil_and_repair(db) -> int:
     return report["Repaired"]
 
 
+def repaired_documents(target: Target) -> dict:
+    """Return the stored documents, with sorted lines in those that `spoil_and_repair` has deleted.
+
+    If the sink has applied a line again before the repair, that line stays first, because arrays keep their order.
+    """
+    documents = target.documents("Orders/")
+    for id in documents.keys() & set("12345"):
+        documents[id]["lines"].sort(key=lambda line: line["id"])
+    return documents
+
+
 @pytest.mark.parametrize("factor", [1, 2])
 def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql, factor):
     with cluster.database(3, factor) as db:
@@ -63,7 +74,7 @@ def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, fact
         assert len(task["Shards"]) == 1
 
         spoil_and_repair(db)  # The sink repairs some of it by itself, as it reads its last commit again after a split.
-        target.holds("Orders/", documents_of(postgresql))
+        target.becomes(lambda: repaired_documents(target), documents_of(postgresql))
 
         # A reload finds the documents and items without a row in all shards, and merges into the other items.
         target.switch(False)
@@ -75,7 +86,7 @@ def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, fact
         expected = documents_of(postgresql)
         for id in range(6, 11):
             expected[str(id)]["lines"][0]["own"] = True
-        target.holds("Orders/", expected)
+        target.becomes(lambda: repaired_documents(target), expected)
         target.sql("truncate orders, lines")
         target.holds("Orders/", {})
         assert target.failures() == {}

@@ -445,7 +445,7 @@ def test_a_replaced_shard_cannot_write_to_strong_ones_through_the_log_of_the_clu
     deletion = {"id": id, "guard": 0, "document": None}
     fields = {"database": f"{NAME}$0", "changes": [], "documents": [deletion], "guarded": False, "ticks": 1}
     with pytest.raises(ShardMoved):
-        cluster.run(cluster.leader.state.driver.propose("compare_exchange.transact", fields))
+        cluster.run(cluster.leader.state.driver.propose("compare_exchange.transact", fields, 3))
 
 
 def test_a_request_id_that_was_void_before_a_conversion_stays_void(cluster):

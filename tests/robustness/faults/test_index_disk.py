@@ -105,6 +105,10 @@ def goes_on(server: ServerProcess, number: int) -> None:
 def test_damaged_pages_isolate_their_index(filled: tuple[Path, dict[str, int]], tmp_path: Path, index: str) -> None:
     """A query that meets a damaged page is told the file and the page; a reset repairs the index."""
     data = copied(filled, tmp_path / "data")
+    with served(data) as server:  # The kill may have lost the last batch, which the next start would build in memory.
+        assert answers(server) == filled[1]
+        server.process.terminate()
+        assert server.process.wait() == 0
     with IndexStore.open(str(folder_of(data, index))) as store:
         store.checkpoint()  # so that pages lie in the data file
     file = folder_of(data, index) / "data.pynori"
