@@ -40,6 +40,7 @@ class CatalogImport:
         self._held_bytes = 0
         self._calls: list[tuple[str, str, Callable[[], Awaitable[None]]]] = []  # kind, what, work
         self._calls_bytes = 0
+        self._restarted: list[str] = []  # the subscriptions of the running calls that had a position in the dump
 
     def _hold(self, kind: str, text: bytes) -> None:
         """Count an element that stays in memory until `finish`. Raises LimitExceeded if those take too much."""
@@ -76,7 +77,13 @@ class CatalogImport:
     def add_subscription(self, text: bytes) -> None:
         state = decoded(text, dict[str, Any])
         what = f"subscription '{str(state.get('SubscriptionName'))[:200]}'"
-        self._call("Subscriptions", what, text, partial(self._target.put_subscription, state))
+        self._call("Subscriptions", what, text, partial(self._put_subscription, state, what))
+
+    async def _put_subscription(self, state: dict[str, Any], what: str) -> None:
+        is_new = await self._target.subscription_query(str(state.get("SubscriptionName"))) is None
+        await self._target.put_subscription(state)
+        if is_new and state.get("ChangeVectorForNextBatchStartingPoint"):
+            self._restarted.append(what)
 
     def add_value(self, kind: str, text: bytes) -> None:
         value = decoded(text, ExchangeValue)
@@ -101,6 +108,9 @@ class CatalogImport:
             if error is not None:
                 with self._writes.item(kind, what):
                     raise error
+        for what in self._restarted:
+            self._result.leave_out("Subscriptions", f"the position of {what}", "it delivers all its documents again")
+        self._restarted.clear()
 
     def finish(self) -> None:
         """Store the record, and then the indexes."""

@@ -46,7 +46,11 @@ def test_dumps(new, name: str) -> None:
     missing = wanted["indexes"].keys() - {*record["Indexes"], *record["AutoIndexes"]}
     assert missing <= {"Growers/Shouted"}, left_out  # it needs a class in C#
     assert all(f"'{each}'" in left_out for each in missing)
-    assert result["Subscriptions"]["ReadCount"] == len(wanted["subscriptions"]) and "subscription" not in left_out
+    assert result["Subscriptions"]["ReadCount"] == len(wanted["subscriptions"])
+    # One subscription has a position in these files, and in the one that was imported a second time.
+    is_restarted = name in ("all-types.ravendbdump", "collections.ravendbdump")
+    reported = [line.partition(":")[0] for line in result["LeftOut"] if "subscription" in line]
+    assert reported == (["the position of subscription 'all-orders'"] if is_restarted else [])
 
 
 def test_the_least_counter(new) -> None:
