@@ -90,8 +90,8 @@ The Studio does this for every change.
 - Each node keeps the latest 16 MB of these responses in memory, which are about 20,000 short ones. A repetition is
   carried out again if it comes later, after a restart, or to another node. The `Idempotency-Key` of the
   [key-value service](key-value.md) holds on all nodes.
-- Requests are the same if their method, URL and body are. Other headers are not compared. A key that comes again with
-  another `stream` body is refused.
+- Requests are the same if their database, method, URL and body are. Other headers are not compared. A key that
+  comes again with another `stream` body is refused.
 - A request goes on for one second after its connection is reset. If that does not complete it, a repetition gets the
   status 500, and is not carried out. The same holds if the first upload was cut, or if the first response was streamed,
   had more than 1 MB, or had a secret, such as a new token.

@@ -64,6 +64,19 @@ def test_a_key_that_is_reused_for_another_streamed_body_is_refused(kind, run) ->
     run(main())
 
 
+def test_a_key_does_not_outlive_its_database(run) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            put = ("PUT", f"{DB}/docs?id=notes/a", {"n": 1}, 201)
+            await api.json(*put, pynori_idempotency_key="one")
+            await api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
+            await api.json("PUT", "/admin/databases?name=db", {"DatabaseName": "db"}, 201)
+            await api.json(*put, pynori_idempotency_key="one")
+            assert (await api.json("GET", f"{DB}/docs?id=notes/a"))["Results"][0]["n"] == 1
+
+    run(main())
+
+
 def test_a_raft_request_id_counts_only_for_its_database_and_its_change(run) -> None:
     async def main() -> None:
         async with opened_api() as api:

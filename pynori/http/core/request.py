@@ -300,7 +300,9 @@ class Route:
         """Run the handler, unless the caller has sent the same request with the same idempotency key before."""
         request.fields = dict(request.fields)  # requests with the same head share their fields
         key = request.fields.pop(IDEMPOTENCY_KEY)
-        parts = [key, request.caller.id.encode(), request.method.encode(), request.url.encode()]
+        state, name = request.listener.server.state, request.database_name
+        group_id = state.records.group_id(name) if name and state.records.has(name) else ""  # new after a deletion
+        parts = [key, *(part.encode() for part in (request.caller.id, group_id, request.method, request.url))]
         request_hash = await hash_request(parts, request.body)
         run = partial(self.call, request, is_admitted=True)
         return await request.listener.idempotent_requests.run_once(request_hash, request.url, request.stream, run)
