@@ -32,6 +32,7 @@ END_MARK_FIELD = "Pynori-End-Mark"
 MARK_STREAMED = "streamed"  # only if the body is made while it is sent
 MARK_ALWAYS = "always"  # for a body whose format has no end of its own
 
+_INCOMPLETE = "the response is incomplete. If the server failed while sending it, its log has the reason"
 _MARK_NAME = END_MARK_FIELD.lower()
 _OWN_SERVER_NAMES = ("", "Kestrel")  # Pynori sends no Server field, and RavenDB names its web server
 _FIELD_SETS_CACHED = 64
@@ -217,7 +218,7 @@ class Connection(WaitingSocket):
         if self.status not in (200, 201) or self.end_mark or "attachment-hash" in fields:
             return
         if _is_truncated(body, fields.get("content-type", "").partition(";")[0]):
-            raise ConnectionError("the response is incomplete")
+            raise ConnectionError(_INCOMPLETE)
 
     def _pieces_before(self, mark: bytes) -> Iterator[bytes]:
         """Yield the body, holding back its last bytes, and raise ConnectionError unless those are the end mark."""
@@ -228,7 +229,7 @@ class Connection(WaitingSocket):
                 yield held[: -len(mark)]
                 held = held[-len(mark) :]
         if held != mark:
-            raise ConnectionError("the response is incomplete")
+            raise ConnectionError(_INCOMPLETE)
 
     def _framed_pieces(self) -> Iterator[bytes]:
         """Yield the body as HTTP delimits it, with any end mark. Close the connection unless it can be reused."""
@@ -240,7 +241,7 @@ class Connection(WaitingSocket):
                 yield piece
             elif not self._receive():
                 if "content-length" in response.fields or "transfer-encoding" in response.fields:
-                    raise ConnectionError("the response is incomplete")
+                    raise ConnectionError(_INCOMPLETE)
                 break
         self.is_reusable = response.has_ended and response.keeps_alive
         if not self.is_reusable:
