@@ -7,9 +7,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from difflib import get_close_matches
+from gzip import GzipFile
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, TypeAlias, cast
 
 import click
 import msgspec
@@ -37,6 +38,13 @@ _NO_EVIDENT_END = (
     "an end mark. The proxy drops Pynori-End-Mark. "
     "Use --format dump, --documents-only, or the server's own address."
 )
+_GZIP_LEVEL = 6  # as of the gzip command
+# The suffixes that promise another content than an export has, each with the way to get such a file.
+_OTHER_SUFFIXES = {
+    **dict.fromkeys((".csv", ".tsv", ".xlsx"), "Use `pynori query --csv`"),
+    ".parquet": "Use `pynori query --parquet`",
+    **dict.fromkeys((".zip", ".zst", ".xz", ".bz2"), "Use .gz, or pipe the export into the compressor"),
+}
 
 
 class _Served(NamedTuple):
@@ -62,7 +70,7 @@ class _Document(msgspec.Struct):
     "--output",
     "-o",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="The file to write. Without it, the documents go to stdout.",
+    help="The file to write; *.gz compresses JSON lines. Without it, the documents go to stdout.",
 )
 @click.option("--documents-only", is_flag=True, help="Leave out attachments, counters, time series and revisions.")
 @click.option(
@@ -88,12 +96,15 @@ def command(
 
     \b
     pynori export --database shop --output shop.jsonl
-    pynori export --database shop --collection Orders | gzip > orders.jsonl.gz
+    pynori export --database shop --collection Orders --output orders.jsonl.gz
     pynori export --folder shop --output shop.ravendbdump
 
     Only you can read the file. An encrypted database needs --output-key-file or --in-the-clear.
     """
     dumps.check_target(database, given)
+    suffix = "" if output is None else to_lower(output.suffix)
+    if form is None and suffix in _OTHER_SUFFIXES:
+        raise click.UsageError(f"an export is not a {suffix} file. {_OTHER_SUFFIXES[suffix]}, or give --format.")
     is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
     if not is_dump:
         dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip", "include_secrets"), "JSON lines. Add --format dump.")
@@ -112,6 +123,8 @@ def command(
             if is_dump:
                 result = _write_dump(file, source, dumps.options_json(given | {"dump_key_file": None}, collection))
             else:
+                if suffix == ".gz":
+                    file = cast(BinaryIO, stack.enter_context(GzipFile("", "wb", _GZIP_LEVEL, file)))
                 summary = _write_lines(file, source, collection, documents_only)
     except BrokenFile as error:
         end(exit_codes.FAILED, f"the server's response is incomplete: {error}")

@@ -21,6 +21,7 @@ from pyarrow import parquet
 
 from pynori import limits
 from pynori.documents.arrow_values import types_within, values_of
+from pynori.documents.export.versions import ARCHIVED_FLAG, is_archived
 from pynori.errors import InvalidArgument
 from pynori.importer.contents import ADDED_METADATA
 from pynori.importer.rows import BrokenFile, Row, excerpt
@@ -194,6 +195,8 @@ def with_exact_columns(table: Any, documents: Sequence[bytes]) -> Any:
         members = _decode_members(json) if json.startswith(b"{") else {}
         metadata = _decode_members(members.pop(METADATA, b"{}"))
         kept = {name: value for name, value in metadata.items() if name == ID or name not in ADDED_METADATA}
+        if is_archived(json):
+            kept["@flags"] = msgspec.Raw(ARCHIVED_FLAG)
         metadata_column.append(_encode(kept) if kept else None)
         read_back = _document_of(cells | {METADATA: msgspec.Raw(_encode(kept))})
         exact = {

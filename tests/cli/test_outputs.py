@@ -1,5 +1,6 @@
 """An output is as protected as its source, and a mistake in a name replaces no earlier output."""
 
+import gzip
 import stat
 from pathlib import Path
 
@@ -45,6 +46,38 @@ def test_an_encrypted_database_is_not_written_in_the_clear_unasked(command: str,
         run("import", file, "--folder", file.stem, "--create")
         with pynori.open(file.stem) as db:
             assert db.get("orders/1")["note"] == MARKER
+
+
+def test_an_export_is_what_its_name_says() -> None:
+    run("export", "--folder", "shop", "-o", "out.jsonl.gz")
+    assert gzip.decompress(Path("out.jsonl.gz").read_bytes()) == run("export", "--folder", "shop").stdout_bytes
+    run("export", "--folder", "vault", "--key-file", "key", "-o", "sealed.jsonl.gz", "--output-key-file", "key")
+    run("key", "decrypt", "sealed.jsonl.gz", "--key-file", "key", "-o", "plain.jsonl.gz")
+    assert MARKER in gzip.decompress(Path("plain.jsonl.gz").read_bytes()).decode()
+    for name, advice in (("out.CSV", "query --csv"), ("out.parquet", "query --parquet"), ("out.zip", "Use .gz")):
+        assert advice in run("export", "--folder", "shop", "-o", name, code=exit_codes.WRONG_USAGE).output
+        assert not Path(name).exists()
+
+
+def test_a_projection_is_not_imported_without_a_collection() -> None:
+    Path("notes.csv").write_bytes(run("query", "shop", "from Orders select note", "--csv").stdout_bytes)
+    words = ("import", "notes.csv", "--folder", "copy", "--create")
+    assert "Use --collection" in run(*words, code=exit_codes.FAILED).output
+    run(*words, "--collection", "Orders")
+    with pynori.open("copy") as db:
+        assert db.collection("Orders").get("orders/1")["note"] == "plain"
+
+
+def test_an_import_reports_a_subscription_that_delivers_again() -> None:
+    with pynori.open("shop") as db:
+        db.subscribe("unused", "Orders").close()
+        with db.subscribe("mails", "Orders", timeout=0) as subscription:
+            assert sum(map(len, subscription)) == 1
+    run("export", "--folder", "shop", "-o", "shop.ravendbdump")
+    words = ("import", "shop.ravendbdump", "--folder", "copy", "--create")
+    output = run(*words, code=exit_codes.PARTLY_DONE).output
+    assert "the position of subscription 'mails'" in output and "unused" not in output
+    run(*words)  # The subscription exists now, and keeps its own position.
 
 
 def test_standard_output_needs_the_same_choice() -> None:

@@ -87,6 +87,14 @@ def test_archived_documents_stay_archived(tmp_path: Path) -> None:
         await node.server.databases.create({"DatabaseName": "posted"}, 1)
         await Api(node.server, node.listener).call("POST", "/databases/posted/import", file.read_bytes())
         assert await asyncio.to_thread(archived, "--database", "posted", *url) == ["old", "torn"]
+        csv, parquet = tmp_path / "users.csv", tmp_path / "users.parquet"
+        query = ("query", "--database", "db", "from Users", "--allow-partial", *url)
+        csv.write_bytes((await asyncio.to_thread(command, *query, "--csv")).stdout_bytes)
+        await asyncio.to_thread(command, *query, "--parquet", parquet)
+        for file in (csv, parquet):
+            where = ("--folder", tmp_path / file.suffix[1:])
+            await asyncio.to_thread(command, "import", file, "--create", *where)
+            assert await asyncio.to_thread(archived, *where) == ["old"], where
 
     run(tmp_path, steps)
     with pynori.open(tmp_path / "jsonl", allow_partial=True) as folder:

@@ -22,6 +22,7 @@ from pynori.errors import InvalidArgument
 
 DOCUMENT, TOMBSTONE, VERSION = 1, 2, 3  # The kinds of rows that are not extensions.
 SERVER_OWNED = ("@id", "@change-vector", "@last-modified", "@flags")
+ARCHIVED_FLAG = b'"Archived"'  # the `@flags` of an archived document, in an export that has no other flags
 # The words of `@flags` that an imported revision keeps.
 _FLAGS = {
     "HasCounters": Flag.HAS_COUNTERS, "HasTimeSeries": Flag.HAS_SERIES, "Conflicted": Flag.CONFLICTED,

@@ -32,6 +32,7 @@ _NEARLY_CSV = {
     ),
 }
 _NAMES_SHOWN_MAX = 30
+_COLLECTION_COLUMNS = frozenset(("@collection", "@metadata.@collection", "@metadata"))
 
 
 class Table:
@@ -112,7 +113,9 @@ class Table:
             yield from layout.rows(batch)
 
     def doubt(self) -> str:
-        """Return the question about the first column whose values do not agree on a type, or ""."""
+        """Return the question about the collection, or about the first column whose values differ in type, or ""."""
+        if "@id" in self._names and self._options.collection is None and _COLLECTION_COLUMNS.isdisjoint(self._names):
+            return "the table has ids, but no column names their collection. Use --collection."
         return next(filter(None, (survey.doubt() for survey in self._surveys if survey.name != self.id_field)), "")
 
     def offers(self) -> Iterator[str]:

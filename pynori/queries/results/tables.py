@@ -18,6 +18,7 @@ import msgspec
 
 from pynori.documents.export import csv_cells
 from pynori.documents.export.csv_cells import ID, column_of, write_cell, write_heading
+from pynori.documents.export.versions import ARCHIVED_FLAG, is_archived
 from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_CSV_COLUMNS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import METADATA, fields_of
@@ -69,6 +70,8 @@ def _cells_of(result: bytes) -> Cells:
     for name, value in metadata.items():
         if name not in LEFT_OUT:
             _add_cells(cells, column_of(METADATA, name), bytes(value))
+    if is_archived(result):
+        cells[column_of(METADATA, "@flags")] = ARCHIVED_FLAG
     return cells
 
 
