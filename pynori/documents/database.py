@@ -465,9 +465,10 @@ class Database:
         """
         return self.widen(self.snapshot())
 
-    def widen(self, snapshot: DocumentSnapshot) -> DocumentSnapshot:
-        """Let a snapshot of this database read other shards, as `wide_snapshot` does, and return it."""
+    def widen(self, snapshot: DocumentSnapshot, moment_id: str = "") -> DocumentSnapshot:
+        """Let a snapshot of this database read other shards, now or at a moment that they hold, and return it."""
         if (reads := self.blocking_reads()) is not None:
+            reads.moment_id = moment_id
             snapshot.elsewhere = reads.read
         return snapshot
 

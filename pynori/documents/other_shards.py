@@ -85,8 +85,8 @@ class Neighbours(Protocol):
         With an `id`, only the parts with that document count. Raises ShardUnavailable if one waits for a node.
         """
 
-    async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-        """Return the document of each id from the shard that holds it."""
+    async def fetch(self, ids: Sequence[str], has_json: bool = True, moment_id: str = "") -> list[Fetched]:
+        """Return the document of each id from the shard that holds it, as it is now or at a held moment."""
 
     async def ask(self, id: str, question: str) -> bytes:
         """Return the result of a script's question about the extensions of a document, from the shard that holds it."""
@@ -189,6 +189,7 @@ class BlockingReads:
     def __init__(self, neighbours: Neighbours, loop: asyncio.AbstractEventLoop) -> None:
         self.holds = neighbours.holds
         self.neighbours = neighbours
+        self.moment_id = ""  # of the held moment from which documents are fetched
         self._loop = loop
 
     def read(self, id: str, conflict_raises: bool) -> Any:
@@ -201,7 +202,7 @@ class BlockingReads:
         return as_read(self.fetch([id])[0], conflict_raises)
 
     def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-        return self.wait_for(self.neighbours.fetch(ids, has_json))
+        return self.wait_for(self.neighbours.fetch(ids, has_json, self.moment_id))
 
     def has_prefix(self, prefix: str) -> bool:
         return self.wait_for(self.neighbours.has_prefix(prefix))

@@ -1,4 +1,4 @@
-"""The clients of a strong database, for drills and for the simulation: transfers, claims and unique values.
+"""The clients of a strong database, for drills and for the simulation: transfers, queries, claims and unique values.
 
 All of them are transactions on lists (`append_history`). An account lists the transfers that have changed it. A claim
 of a job, or a registration of an address, finds its list empty and appends to it.
@@ -30,6 +30,11 @@ _TRANSFER_SCRIPTS = (
 _CREATE_SCRIPT = "this.Balance = args.amount; this.Log = [args.number]; this['@metadata'] = args.metadata;"
 _CLAIM_SCRIPT = "if (this.Log.length == 0) this.Log.push(args.number);"
 
+_QUERIES = ("from Accounts where startsWith(id(), $prefix)", "")  # The empty one stands for a load by prefix.
+_SUMS = ("from Accounts select sum(Balance) as Total",)
+_INDEXED_QUERY = "from Accounts where startsWith(id(), $prefix) and exists(Balance) order by Balance as long"
+_INDEXED_SUM = "from Accounts group by Bank select sum(Balance) as Total"
+
 Document = dict[str, Any]
 
 
@@ -50,16 +55,20 @@ Act = Generator[Request, Response, None]
 class StrongClients:
     """One history, whose ids all contain `name`. Several threads may run its acts."""
 
-    def __init__(self, name: str, now: Callable[[], float]) -> None:
+    def __init__(self, name: str, now: Callable[[], float], uses_indexes: bool = True) -> None:
         self.history: list[Transaction] = []
         self.acts: dict[str, Callable[[Random], Act]] = {
             "audit": self._audit,
+            "query": self._query,
+            "sum": self._sum,
             "put transfer": self._put_transfer,
             "patch transfer": self._patch_transfer,
             "cluster transfer": self._cluster_transfer,
             "claim": self._claim,
             "register": self._register,
         }
+        self._queries = (*_QUERIES, _INDEXED_QUERY) if uses_indexes else _QUERIES
+        self._sums = (*_SUMS, _INDEXED_SUM) if uses_indexes else _SUMS
         self._name = name
         self._now = now
         self._numbers = count(1)
@@ -126,6 +135,27 @@ class StrongClients:
         accounts = yield from self._load(self.accounts())
         if accounts and (total := sum(account["Balance"] for account in accounts.values())):
             self._problems.append(f"the balances of {', '.join(accounts)} add up to {total} at {self._now():.3f}")
+
+    def _query(self, random: Random) -> Act:
+        """Read the accounts without naming them to the shards. Those that are not found are like new ones."""
+        ids = self.accounts()
+        prefix = ids[0].removesuffix("0")
+        read = self.begin("query")
+        text = random.choice(self._queries)
+        response = yield _query_request(text, prefix) if text else Request("GET", f"/docs?startsWith={prefix}")
+        if response.status != HTTPStatus.OK or response.body.get("IsStale"):
+            return
+        found = {account["@metadata"]["@id"]: tuple(account["Log"]) for account in response.body["Results"]}
+        read.reads = {id: found.get(id, ()) for id in ids}
+        self.end(read, Outcome.COMMITTED)
+
+    def _sum(self, random: Random) -> Act:
+        text = random.choice(self._sums)
+        response = yield _query_request(text, "")
+        if response.status != HTTPStatus.OK or response.body["IsStale"]:
+            return
+        if total := sum(group["Total"] or 0 for group in response.body["Results"]):
+            self._problems.append(f"'{text}' adds up to {total} at {self._now():.3f}")
 
     def _put_transfer(self, random: Random) -> Act:
         accounts = yield from self._load(random.sample(self.accounts(), 2))
@@ -212,6 +242,12 @@ class StrongClients:
 
 def put_command(id: str, document: Document) -> Document:
     return {"Type": "PUT", "Id": id, "Document": document | {"@metadata": {"@collection": _collection_of(id)}}}
+
+
+def _query_request(text: str, prefix: str) -> Request:
+    return Request(
+        "POST", "/queries", {"Query": text, "QueryParameters": {"prefix": prefix}, "WaitForNonStaleResults": True}
+    )
 
 
 def _collection_of(id: str) -> str:

@@ -48,7 +48,7 @@ from pynori.letters import to_lower
 from pynori.queries.pipeline.held import new_moment_id
 from pynori.queries.pipeline.planned import PlannedQuery
 from pynori.queries.request import QueryRequest, from_body
-from pynori.rql.ast import SourceKind
+from pynori.rql.ast import Query, SourceKind
 from pynori.rql.functions import OPERATORS, REPORT_AGGREGATES, REPORT_VALUES
 from pynori.rql.parser import parse
 
@@ -261,7 +261,11 @@ def _key_of(name: str) -> bytes:
 
 def collection_read_by(body: str) -> bytes:
     """Return the key of the only collection on which a query's result depends, or else WHOLE_DATABASE."""
-    query = parse(request_in(body.encode()).text)
+    return collection_of(parse(request_in(body.encode()).text))
+
+
+def collection_of(query: Query) -> bytes:
+    """As `collection_read_by`, for a parsed query."""
     has_script = query.declarations or (query.select is not None and query.select.script is not None)
     has_other_calls = not _LOCAL_FUNCTIONS.issuperset(map(to_lower, query.called_names))
     if query.source.kind is not SourceKind.COLLECTION or query.loads or query.includes or has_script or has_other_calls:

@@ -17,6 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, closing, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, ClassVar, Final, Protocol, TypeVar
 
@@ -56,6 +57,7 @@ READERS_MAX: Final = 4
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
 LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 COORDINATE_CALL: Final = "coordinate"
+FETCH_MOMENT_CALL: Final = "fetch from moment"
 
 
 class Replaced(Exception):
@@ -293,8 +295,9 @@ class ShardInstance(ABC):
         """A function that tells whether this instance has the document with a given id."""
         return partial(_is_in_bitmap, self._buckets)
 
-    async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-        return [document async for document in fetched_in_order(self.shards, ids, has_json)]
+    async def fetch(self, ids: Sequence[str], has_json: bool = True, moment_id: str = "") -> list[Fetched]:
+        source = MomentSource(self.shards, self.shards.map, moment_id) if moment_id else None
+        return [document async for document in fetched_in_order(self.shards, ids, has_json, source)]
 
     async def ask(self, id: str, question: str) -> bytes:
         result: bytes = await self.shards.retrying(
@@ -404,6 +407,18 @@ class DocumentSource(Protocol):
 
     def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
         """Return the result of `read_documents` in a shard, as it arrives."""
+
+
+@dataclass(slots=True)
+class MomentSource:
+    """The documents of the moments that the shards hold under one id."""
+
+    shards: Shards
+    map: ShardMap
+    moment_id: str
+
+    def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
+        return self.shards.call(shard, FETCH_MOMENT_CALL, self.moment_id, ids)
 
 
 async def fetched_in_order(

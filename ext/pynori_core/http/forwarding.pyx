@@ -80,7 +80,7 @@ cdef class ForwarderBase:
         caller = None if request.caller is self.anybody else self.describe_caller(request.caller, shard.name)
         arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
         cdef Deferred deferred = Deferred.__new__(Deferred)
-        if shard_map.is_strong:
+        if len(members) > 1:
             deferred.future = self.send_watched(network, shard, node, arguments)
         else:
             deferred.future = peer.call(self.call_name, (shard.name, shard.group_id, topology.stamp, arguments))

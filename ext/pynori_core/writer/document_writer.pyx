@@ -315,6 +315,11 @@ cdef class DocumentWriter:
         self.gate = None
         atomic_add32(&self.inside, <uint32_t>-1)
 
+    def enforce_locks(self, bint enforces):
+        """Set whether the locks of a shard hold without a gate, as they always do with one."""
+        merger_enforce_locks(self.enter(), enforces)
+        atomic_add32(&self.inside, <uint32_t>-1)
+
     def submit_alone(self, Batch batch not None, future not None, Dispatcher dispatcher not None, uint64_t ticket,
                      uint64_t timestamp=0):
         """Queue a validated batch. Unless it is refused, it becomes an offer of its own that has this ticket."""

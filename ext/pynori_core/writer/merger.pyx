@@ -16,7 +16,7 @@ from libc.stdlib cimport calloc, free
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex,
-    Thread, atomic_add64, atomic_load64, atomic_load_pointer, compare_swap_pointer, condition_broadcast,
+    Thread, atomic_add64, atomic_load64, atomic_load_pointer, atomic_store64, compare_swap_pointer, condition_broadcast,
     condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy,
     mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start, wake_up,
 )
@@ -60,6 +60,7 @@ cdef struct Merger:
     Thread thread
     bint closing
     uint64_t sealed                    # transactions handed to the journal's thread and not reported yet; atomic
+    uint64_t enforces_locks            # whether the locks of a shard count even without a gate; atomic
     # Of the role, without the lock:
     Writer* writer
     GateState* gate                    # NULL unless the database is strong
@@ -200,7 +201,9 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
         code = user.failure.code = E_BUSY
         error_set(&user.failure.detail, code, b"nothing was written, because the database is no longer strong")
     elif merger.gate == NULL:
-        code = writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
+        if atomic_load64(&merger.enforces_locks):
+            code = refuse_locked(writer, user.commands, user.commands_size, &user.failure)
+        code = code or writes_execute(writer, user.commands, user.commands_size, &user.results, &user.failure)
     elif user.sequence:
         code = execute_agreed(writer, user)
     else:
@@ -805,6 +808,11 @@ cdef void execute_inline(Merger* merger, UserTxn* user) noexcept nogil:
         if merger.queue.first != NULL and not thread_wake(merger):
             queue_take(merger, &users)
     role_return(merger)
+
+
+cdef void merger_enforce_locks(Merger* merger, bint enforces) noexcept nogil:
+    """Set whether later transactions without a gate meet the locks of a shard."""
+    atomic_store64(&merger.enforces_locks, enforces)
 
 
 cdef void merger_use_gate(Merger* merger, GateState* gate) noexcept nogil:

@@ -1,4 +1,4 @@
-"""Enforces the locks of a strong shard, which batches over several shards hold between their two phases.
+"""Enforces the locks of a shard, which batches over several shards hold between their two phases.
 
 **Invariant:** while a lock is stored, only the batch that releases it changes or checks what it covers. A lock is an
 agreed note (`agreed_notes.pyx`), so this holds on whichever member a write runs. pynori/sharding/PROTOCOL.md has the

@@ -19,6 +19,7 @@ from pynori.server.parts.strong.instance import StrongInstance
 from pynori.strong.host import SequenceEnded
 
 READ_CONSISTENCY: Final = READ_CONSISTENCY_FIELD.lower().encode()
+GUARDED_READ: Final = b"Guarded-Read"  # marks the query of a commit. The names of clients' fields are in lower case.
 REPORT_WAIT_S: Final = 1.0  # after which statistics and records are those of this node alone
 
 
@@ -31,6 +32,11 @@ def accepts_stale(request: Request) -> bool:
         given = value[:100].decode("latin-1")
         raise InvalidArgument(f"the header 'Pynori-Read-Consistency' must be 'stale' or 'strong', got '{given}'")
     return True
+
+
+def needs_cut(request: Request) -> bool:
+    """Return whether a read has to see all shards at one instant. A commit confirms its queries by itself."""
+    return not accepts_stale(request) and GUARDED_READ not in request.fields
 
 
 def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Reply:

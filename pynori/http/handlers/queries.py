@@ -32,6 +32,7 @@ from pynori.errors import (
     OperationCanceled,
     RequestTimeout,
 )
+from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
     JSON,
@@ -399,7 +400,7 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
     if is_merged(request):
         from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import
 
-        return await plan_merged_query(server, opened, query)
+        return await plan_merged_query(server, opened, query, needs_cut(request))
     return await plan_query(pipelines, query)
 
 

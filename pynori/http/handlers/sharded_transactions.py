@@ -25,6 +25,7 @@ from pynori.documents.guards import ANY_CHANGE, Guards, PrecedenceRequest, Query
 from pynori.documents.other_shards import as_read
 from pynori.documents.precedence import NOTHING, WHOLE_DATABASE, Footprint
 from pynori.errors import ConcurrencyError, PynoriError, with_our_errors
+from pynori.http.core.barriers import GUARDED_READ
 from pynori.http.core.request import Request
 from pynori.http.core.response import settle
 from pynori.http.core.stream import read_whole
@@ -152,7 +153,7 @@ class ShardedCommit:
         raft_index = max(survey.raft_index for _, survey in surveys)
 
         def confirm(shard: Shard, survey: Survey) -> Awaitable[bool]:
-            arguments = (survey.instance_id, survey.changed_etags, raft_index, lock_name)
+            arguments = (survey.instance_id, survey.changed_etags, lock_name, raft_index)
             return self._shards.call(shard, isolation.CONFIRM_SURVEY_CALL, *arguments)
 
         with suppress(PynoriError):
@@ -177,5 +178,5 @@ class ShardedCommit:
         database_name = self._opened.name if self._guards.is_of_one_shard else self._shards.database
         path = f"/databases/{database_name}/queries"
         route, name = listener.find("POST", path)
-        query = Request(listener, self._request.caller, "POST", path, "", {}, route, name, body)
+        query = Request(listener, self._request.caller, "POST", path, "", {GUARDED_READ: b""}, route, name, body)
         return (await read_whole(await settle(route.call(query, is_admitted=True)))).body

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple
 
 from pynori.cluster.model.sharding import Shard
@@ -19,6 +20,8 @@ from pynori.http.sharding.query_parts import plan_without_index
 from pynori.http.sharding.query_responses import open_query, respond
 from pynori.queries import exports
 from pynori.queries.pipeline.held import joint_stamp
+from pynori.queries.plan.parsing import parsed
+from pynori.queries.serializable import collection_of
 from pynori.sharding.queries.shard_context import queried_shards
 from pynori.sharding.shards import together
 
@@ -35,6 +38,19 @@ async def respond_in_columns(orchestrator: Orchestrator) -> Answer | None:
     """Return the columnar response to a query, or None if it needs one in JSON."""
     if not offers_columns(orchestrator.request) or not await _is_large_export(orchestrator):
         return None
+    query = query_in_body(orchestrator.request)
+    shards = queried_shards(orchestrator.map, query)
+    open_parts = partial(_open_parts, orchestrator, shards)
+    parts, opened = await orchestrator.at_cut(open_parts, _close_parts, collection_of(parsed(query)), shards)
+    if len(parts) < len(shards):
+        await opened.aclose()
+        return None
+    stamp = joint_stamp([part.stamp for part in parts])
+    return await respond(_pieces_of(parts, opened), MEDIA_TYPE, stamp_field(stamp))
+
+
+async def _open_parts(orchestrator: Orchestrator, shards: Sequence[Shard]) -> tuple[list[_Part], AsyncExitStack]:
+    """Return the responses of the shards that send columns, and what closes them."""
     async with AsyncExitStack() as opened:
 
         async def open_part(shard: Shard) -> _Part | None:
@@ -46,13 +62,13 @@ async def respond_in_columns(orchestrator: Orchestrator) -> Answer | None:
             first = await anext(chunks)  # Closing a stream ends its query only once it has begun.
             return _Part(_stamp_in(response), first, chunks) if response.content_type == MEDIA_TYPE else None
 
-        shards = queried_shards(orchestrator.map, query_in_body(orchestrator.request))
         responses = await together(map(open_part, shards))
-        parts = [response for response in responses if response is not None]
-        if len(parts) < len(responses):
-            return None
-        stamp = joint_stamp([part.stamp for part in parts])
-        return await respond(_pieces_of(parts, opened.pop_all()), MEDIA_TYPE, stamp_field(stamp))
+        return [response for response in responses if response is not None], opened.pop_all()
+
+
+async def _close_parts(parts: tuple[list[_Part], AsyncExitStack]) -> None:
+    _, opened = parts
+    await opened.aclose()
 
 
 async def _is_large_export(orchestrator: Orchestrator) -> bool:

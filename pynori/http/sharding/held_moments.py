@@ -1,68 +1,130 @@
-"""Holds one moment of each shard under a common id, so that several queries of a client read the same documents.
+"""Holds one cut of the shards under an id, so that several queries read the same documents.
 
-The moments are not of one instant. Each shard holds its own as an unsharded database does (`queries/pipeline/held.py`),
-and the orchestrator keeps no state. After a failover or a resharding, some instance lacks the id, and refuses its part
-with PreconditionFailed.
+Each shard holds its moment as an unsharded database does (`queries/pipeline/held.py`), and the orchestrator keeps no
+state for a client. After a failover or a resharding, some instance lacks the id, and refuses its part with
+PreconditionFailed.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import closing
+from functools import partial
 from typing import Final
 
 import msgspec
 
-from pynori.errors import IndexDoesNotExist, PynoriError
+from pynori.documents.other_shards import Fetched
+from pynori.documents.precedence import WHOLE_DATABASE
+from pynori.errors import IndexDoesNotExist, with_our_errors
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.held_moments import queries_in_body
 from pynori.http.handlers.queries import pipelines_of
 from pynori.http.sharding.orchestrator import Orchestrator
-from pynori.queries.pipeline.held import new_moment_id
 from pynori.queries.request import QueryRequest
+from pynori.runtime.net.calls import Streamed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
-from pynori.sharding.queries.shard_context import queried_shards
+from pynori.server.sharding.isolation import instance_of
+from pynori.server.sharding.leases import Lease
+from pynori.server.sharding.read_cuts import HOLD_CALL, ReadCut
+from pynori.sharding.instance import FETCH_MOMENT_CALL, read_documents
+from pynori.sharding.queries.shard_context import shards_of_cut
 
-HOLD_CALL: Final = "hold moment"
 RELEASE_CALL: Final = "release moment"
 
 
 async def hold(orchestrator: Orchestrator) -> Response:
-    """Hold a moment on each shard that one of the queries reads."""
+    """Hold a moment on each shard that one of the queries reads. Later queries may read any collection."""
     queries = queries_in_body(orchestrator.request)
-    read_shards = {shard.number: shard for query in queries for shard in queried_shards(orchestrator.map, query)}
-    shards = read_shards.values() or orchestrator.map.all_shards()
-    id = new_moment_id()
-    try:
-        await orchestrator.shards.call_each(shards, HOLD_CALL, id, msgspec.json.encode(queries))
-    except PynoriError:
-        await _release(orchestrator, id)
-        raise
-    return json_response({"Id": id})
+    members = shards_of_cut(orchestrator.map, queries)
+    cut = ReadCut(orchestrator.shards, members, [WHOLE_DATABASE], orchestrator.request.server.rand)
+    held = await cut.hold(queries, is_leased=False)
+    await held.aclose()
+    return json_response({"Id": held.id})
 
 
 async def release(orchestrator: Orchestrator) -> Response:
-    await _release(orchestrator, orchestrator.request.required("id"))
+    """Release a moment on the shards that respond. The others do so when it has been idle for a while."""
+    id = orchestrator.request.required("id")
+    calls = (orchestrator.shards.call(shard, RELEASE_CALL, id) for shard in orchestrator.map.shards)
+    await asyncio.gather(*calls, return_exceptions=True)
     return Response(204)
 
 
-async def _release(orchestrator: Orchestrator, id: str) -> None:
-    """Release a moment on the shards that respond. The others do so when it has been idle for a while."""
-    calls = (orchestrator.shards.call(shard, RELEASE_CALL, id) for shard in orchestrator.map.shards)
-    await asyncio.gather(*calls, return_exceptions=True)
+class _Holding(AsyncIterator[bool]):
+    """The stream of a shard that has taken its snapshot. Its only item says that the indexes have reached that.
+
+    To close it releases the moment, unless that was handed over to a client.
+    """
+
+    def __init__(self, opened: OpenDatabase, id: str, holding: asyncio.Task[None], is_leased: bool) -> None:
+        self._holding = holding
+        self._is_reported = asyncio.Event()
+        self._lease = Lease(partial(self._end, opened, id, holding, is_leased, self._is_reported))
+
+    @staticmethod
+    def _end(
+        opened: OpenDatabase, id: str, holding: asyncio.Task[None], is_leased: bool, is_reported: asyncio.Event
+    ) -> None:
+        if not holding.cancel() and not holding.cancelled():
+            holding.exception()  # Otherwise asyncio would log it.
+        if is_leased or not is_reported.is_set():
+            opened.held_moments.release(id)
+
+    async def __anext__(self) -> bool:
+        if self._is_reported.is_set():
+            raise StopAsyncIteration
+        await self._holding
+        self._is_reported.set()
+        return True
+
+    async def aclose(self) -> None:
+        await self._lease.aclose()
 
 
-def register(server: Server) -> None:
-    async def hold_here(opened: OpenDatabase, id: str, queries_json: bytes) -> None:
-        queries = msgspec.json.decode(queries_json, type=list[QueryRequest])
-        pipelines_of(server, opened)
+async def _serve_hold(server: Server, opened: OpenDatabase, id: str, queries_json: bytes, is_leased: bool) -> Streamed:
+    """Return when this shard has taken its snapshot."""
+    queries = msgspec.json.decode(queries_json, type=list[QueryRequest])
+    pipelines_of(server, opened)
+    has_snapshot = asyncio.Event()
+    hold_here = partial(opened.held_moments.hold, queries, id, has_snapshot.set, is_leased)
+
+    async def hold_known_indexes() -> None:
         try:
-            await opened.held_moments.hold(queries, id)
+            await hold_here()
         except IndexDoesNotExist:
             if not await server.databases.catch_up(opened.name):
                 raise
-            await opened.held_moments.hold(queries, id)
+            await hold_here()
+        finally:
+            has_snapshot.set()
 
-    server.sharding.calls.register(HOLD_CALL, hold_here)
-    server.sharding.calls.register(RELEASE_CALL, lambda opened, id: opened.held_moments.release(id), Needs.OPEN)
+    holding = asyncio.create_task(hold_known_indexes())
+    stream = _Holding(opened, id, holding, is_leased)
+    try:
+        await has_snapshot.wait()
+        if holding.done():
+            holding.result()
+    except BaseException:
+        await stream.aclose()
+        raise
+    return Streamed(None, stream)
+
+
+async def _serve_fetch(opened: OpenDatabase, id: str, ids: list[str]) -> list[Fetched]:
+    @with_our_errors
+    def read() -> list[Fetched]:
+        with closing(opened.held_moments.copy_documents(id)) as snapshot:
+            return read_documents(snapshot, ids, True)
+
+    return await instance_of(opened).read_in_thread(read)
+
+
+def register(server: Server) -> None:
+    calls = server.sharding.calls
+    calls.register(HOLD_CALL, partial(_serve_hold, server))
+    calls.register(FETCH_MOMENT_CALL, _serve_fetch, Needs.OPEN)
+    calls.register(RELEASE_CALL, lambda opened, id: opened.held_moments.release(id), Needs.OPEN)

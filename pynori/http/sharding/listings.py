@@ -178,14 +178,27 @@ async def _merge_rows(parts: Sequence[_ShardRows], start: int, end: int) -> Asyn
             if (row := await parts[position].next()) is not None:
                 heapq.heappush(heap, (row[0], position, row[1]))
     finally:
-        for part in parts:
-            await part.close()
+        await _close_lists(parts)
+
+
+async def _open_lists(orchestrator: Orchestrator, *arguments: Any) -> list[_ShardRows]:
+    """Have all shards begin a list at one cut. The caller closes the lists."""
+
+    async def open_all() -> list[_ShardRows]:
+        results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, *arguments)
+        return [_ShardRows(result) for result in results]
+
+    return await orchestrator.at_cut(open_all, _close_lists)
+
+
+async def _close_lists(parts: Sequence[_ShardRows]) -> None:
+    for part in parts:
+        await part.close()
 
 
 async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes, None]:
     """Return the JSON of the newest documents of a collection, or for an empty name of all collections."""
-    results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, "recent", count, "whole", name)
-    return _merge_rows([_ShardRows(result) for result in results], 0, count)
+    return _merge_rows(await _open_lists(orchestrator, "recent", count, "whole", name), 0, count)
 
 
 async def _listing(
@@ -205,13 +218,11 @@ async def _listing(
     shards = orchestrator.map.all_shards()
     if collection := request.text(REQUIRE_ALL_KEY):
         await orchestrator.shards.call_each(shards, CONFLICTS_CALL, collection, request.text("startswith"))
-    results = await orchestrator.shards.call_each(shards, CALL, source, end, *arguments)
-    parts = [_ShardRows(result) for result in results]
+    parts = await _open_lists(orchestrator, source, end, *arguments)
     etag = f"{xxh3_64_of(encode_json([part.vector for part in parts])):016x}"
     is_cached = source in ("prefix", "recent")
     if is_cached and request.has_cached(etag):
-        for part in parts:
-            await part.close()
+        await _close_lists(parts)
         return Response(304, fields=etag_field(etag))
     total = b'"TotalResults":%d,' % sum(part.conflict_count for part in parts) if source == "conflicts" else b""
 

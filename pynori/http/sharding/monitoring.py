@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import reduce
 from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import merge_vectors
 
+from pynori.errors import PynoriError
+from pynori.http.core.barriers import READ_CONSISTENCY
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.instances import reports_of
@@ -18,11 +21,12 @@ from pynori.http.sharding.rules import HERE, ONE_SHARD, Rules, each, own, summed
 from pynori.server.server import Server
 from pynori.sharding.shards import together
 
+_CUT_WAIT_S: Final = 3.0
 SHARED_COUNTS: Final = ("CountOfIndexes", "CountOfIdentities", "CountOfCompareExchange")  # each shard reports all
 
 
 async def statistics(orchestrator: Orchestrator) -> Response:
-    parts = [msgspec.json.decode(response.body) for response in await orchestrator.from_each()]
+    parts = [msgspec.json.decode(response.body) for response in await _read_statistics(orchestrator)]
     joined = summed(parts)
     joined["Indexes"] = _index_summaries([summary for part in parts for summary in part["Indexes"]])
     joined |= {name: max(part[name] for part in parts) for name in SHARED_COUNTS if name in joined}
@@ -31,6 +35,16 @@ async def statistics(orchestrator: Orchestrator) -> Response:
         joined["LastIndexingTime"] = _latest(parts)
         joined["DatabaseChangeVector"] = reduce(merge_vectors, (part["DatabaseChangeVector"] or "" for part in parts))
     return json_response(joined)
+
+
+async def _read_statistics(orchestrator: Orchestrator) -> list[Response]:
+    """Read a cut. As without shards, statistics also serve to repair a database, so by default they do not insist."""
+    if READ_CONSISTENCY in orchestrator.request.fields:
+        return await orchestrator.at_cut(orchestrator.from_each)
+    with suppress(PynoriError, TimeoutError):
+        async with asyncio.timeout(_CUT_WAIT_S):
+            return await orchestrator.at_cut(orchestrator.from_each)
+    return await orchestrator.from_each()
 
 
 def _index_summaries(summaries: Sequence[Any]) -> list[Any]:

@@ -11,30 +11,38 @@ written something.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
+from pynori.documents.precedence import WHOLE_DATABASE
 from pynori.documents.wire import PREFERRED_FIELD
 from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
+from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stream import read_whole
 from pynori.http.sharding import forwarding
 from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
 from pynori.letters import to_lower
+from pynori.server.sharding.read_cuts import ReadCut
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
 
 _PREFERRED: Final = PREFERRED_FIELD.lower().encode()
 SHARD_NUMBER: Final = "shardnumber"  # a query key that sends any request to one shard, with `nodeTag` to one instance
 CONDITIONS: Final = (b"if-none-match", b"if-match", b"if-modified-since")
 
+T = TypeVar("T")
 Recover = Callable[[BaseException], Coroutine[Any, Any, Answer]]
+
+
+async def _forget(result: object) -> None:
+    """Discard a result that holds nothing open."""
 
 
 class Orchestrator:
@@ -143,6 +151,19 @@ class Orchestrator:
         It fails if any shard does.
         """
         return await together(self.whole(shard, **changes) for shard in self.map.all_shards())
+
+    async def at_cut(
+        self,
+        read: Callable[[], Awaitable[T]],
+        discard: Callable[[T], Awaitable[None]] = _forget,
+        collection_key: bytes = WHOLE_DATABASE,
+        members: Sequence[Shard] = (),
+    ) -> T:
+        """Read some shards, or all, as they are at one instant, unless the request accepts less. See `ReadCut.read`."""
+        if not needs_cut(self.request):
+            return await read()
+        cut = ReadCut(self.shards, members or self.map.all_shards(), [collection_key], self.request.server.rand)
+        return await cut.read(read, discard)
 
     async def _send_to(self, inner: ShardRequest, instance: Instance) -> Answer:
         if instance.node == self.shards.network.node_tag:

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any
 
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
+from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response, StreamResponse, encode_json
 from pynori.http.core.shapes import as_pynori_error
@@ -22,8 +23,9 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results import tables
 from pynori.queries.results.includes import IncludeClause
 from pynori.runtime.time.clock import Clock
+from pynori.server.sharding.read_cuts import open_at_cut
 from pynori.sharding.queries.members import further_members, included_documents
-from pynori.sharding.queries.page import ShardedQuery
+from pynori.sharding.queries.page import ShardedQuery, needed_shards
 from pynori.sharding.shards import together
 
 Pieces = AsyncGenerator[bytes, None]
@@ -32,10 +34,18 @@ Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
 
 async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
     """Open a query of documents on the shards. The caller must close it."""
-    plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.record_name, request)
-    query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids=False)
-    await query.open(partial(open_on_loop, orchestrator.request.server, request))
-    return query
+    server = orchestrator.request.server
+    plan, values = await plan_without_index(server, orchestrator.map.record_name, request)
+
+    async def open_parts(sent: QueryRequest) -> ShardedQuery:
+        query = ShardedQuery(orchestrator.shards, orchestrator.map, sent, plan, values, wants_ids=False)
+        await query.open(None if sent.moment_id else partial(open_on_loop, server, sent))
+        return query
+
+    if not needs_cut(orchestrator.request):
+        return await open_parts(request)
+    members = needed_shards(orchestrator.map, request, plan)
+    return await open_at_cut(orchestrator.shards, server.rand, request, members, open_parts)
 
 
 async def respond(pieces: Pieces, content_type: bytes, fields: bytes = b"") -> Answer:
@@ -107,8 +117,8 @@ async def whole(query: ShardedQuery, clock: Clock, began_ms: float) -> Pieces:
     members = {}
     if query.has_members:
         parts = await together(cursor.members() for cursor in query.cursors)
-        await query.aclose()
-        async for piece in included_documents(query.shards, parts):
+        await query.close_parts()
+        async for piece in included_documents(query.shards, parts, query.included_source):
             yield piece
         members = await further_members(query.shards, parts)
     yield _ending(query, members, clock, began_ms)

@@ -40,14 +40,16 @@ def by_id(key: str) -> Rule:
     return Rule(handler, "by id", forwarded_id=id_in_query if key == "id" else None)
 
 
-def each(merge: Callable[[Sequence[Any]], Any]) -> Rule:
-    """A route that all shards respond to. `merge` joins their decoded bodies.
+def each(merge: Callable[[Sequence[Any]], Any], counts_documents: bool = False) -> Rule:
+    """A route that all shards respond to. `merge` joins their decoded bodies. Documents are counted at a cut.
 
     Shards without a body are left out. If none has one, the first response is the whole database's.
     """
 
     async def handler(orchestrator: Orchestrator) -> Response:
-        responses = await orchestrator.from_each()
+        responses = await (
+            orchestrator.at_cut(orchestrator.from_each) if counts_documents else orchestrator.from_each()
+        )
         bodies = [msgspec.json.decode(response.body) for response in responses if response.body]
         return json_response(merge(bodies)) if bodies else responses[0]
 

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
+from typing import Final
 
 import msgspec
 
 from pynori.cluster.model.sharding import State
-from pynori.http.core.barriers import accepts_stale
+from pynori.documents.precedence import WHOLE_DATABASE
+from pynori.errors import PynoriError
+from pynori.http.core.barriers import accepts_stale, needs_cut
 from pynori.http.core.request import Handler, Request, StrongRule
 from pynori.http.core.response import Answer, Reply, settle
+from pynori.http.handlers.queries import MERGED
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
+from pynori.queries.serializable import collection_read_by
 from pynori.server.parts.strong.instance import StrongInstance
+from pynori.server.sharding.isolation import wait_for_changes
 from pynori.sharding.strong.instance import StrongShard
+
+_LISTS: Final = ("/queries", "/docs")  # how the paths end that read documents without naming them
 
 
 class _PostedIds(msgspec.Struct, rename="pascal"):
@@ -41,13 +51,23 @@ def _run_if_serving(instance: StrongInstance, run: Handler, request: Request) ->
 
 
 async def _read_after_batches(shard: StrongShard, run: Handler, request: Request) -> Answer:
-    """Wait for the batches that lock the named documents, since other shards may already show their parts.
+    """Wait for the batches that lock what a request reads, since other shards may already show their parts.
 
     Includes may name any document. Only a load that is addressed to the shard itself has them here.
     """
     ids = [*request.texts("id"), *request.texts("docid"), *_posted_ids(request)]
-    await shard.wait_for_batches(None if ids and "include" in request.query else ids)
+    if ids:
+        await shard.wait_for_batches(None if "include" in request.query else ids)
+    elif request.route.path.endswith(_LISTS) and needs_cut(request) and not request.flag(MERGED):
+        await wait_for_changes(request.open_database(), [_collection_read_by(request)])
     return await settle(run(request))
+
+
+def _collection_read_by(request: Request) -> bytes:
+    if request.method == "POST" and len(request.body) <= LOOP_BODY_SIZE_BYTES_MAX:
+        with suppress(PynoriError, UnicodeDecodeError):  # The handler judges the body.
+            return collection_read_by(request.body.decode())
+    return WHOLE_DATABASE
 
 
 def _posted_ids(request: Request) -> list[str]:

@@ -11,7 +11,8 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
@@ -69,10 +70,12 @@ class HeldMoment(msgspec.Struct):
     moments: dict[Index, Moment]
     used_ms: float
     is_in_use: bool = False  # by a query, which closes the moment if it is released meanwhile
+    is_leased: bool = False  # Its holder releases it for certain, so it may be idle for long.
 
     def is_obsolete(self, oldest_ms: float) -> bool:
         """Whether it has been idle since before `oldest_ms`, or keeps the files of an index from being closed."""
-        return (not self.is_in_use and self.used_ms < oldest_ms) or any(map(_is_gone, self.moments))
+        is_idle = not (self.is_in_use or self.is_leased) and self.used_ms < oldest_ms
+        return is_idle or any(map(_is_gone, self.moments))
 
     def close(self) -> None:
         for moment in self.moments.values():
@@ -94,11 +97,18 @@ class HeldMoments:
 
     # ---- on the event loop
 
-    async def hold(self, requests: Sequence[QueryRequest], id: str = "") -> str:
+    async def hold(
+        self,
+        requests: Sequence[QueryRequest],
+        id: str = "",
+        on_snapshot: Callable[[], None] | None = None,
+        is_leased: bool = False,
+    ) -> str:
         """Open a moment with the indexes of some queries, not older than this call, and return its id.
 
-        A shard is given the `id` that it shares with the others. Raises RequestTimeout if an index is still stale at
-        the end of the wait, and PreconditionFailed if another attempt may succeed.
+        A shard is given the `id` that it shares with the others. It learns from `on_snapshot` that the documents are
+        chosen, before the indexes have reached them. Raises RequestTimeout if an index is still stale at the end of the
+        wait, and PreconditionFailed if another attempt may succeed.
         """
         wait_ms = max((request.wait_ms or limits.QUERY_WAIT_MS_DEFAULT for request in requests), default=0)
         end_ms = self._clock.monotonic_ms() + min(wait_ms, limits.INDEX_WAIT_MS_MAX)
@@ -110,11 +120,13 @@ class HeldMoments:
         indexes = list({index.latest: None for index in indexes})
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
-                return self._keep(await self._open(indexes), id or new_moment_id())
+                moment = await self._open(indexes, on_snapshot)
+                moment.is_leased = is_leased
+                return self._keep(moment, id or new_moment_id())
         except TimeoutError:
             raise _still_stale(max(indexes, key=lambda index: index.latest.is_stale())) from None
 
-    async def _open(self, indexes: list[Index]) -> HeldMoment:
+    async def _open(self, indexes: list[Index], on_snapshot: Callable[[], None] | None) -> HeldMoment:
         """Bring each index up to the present documents. Later writes add no work to that."""
         host = self._pipelines.index_host
         for index in indexes:
@@ -122,7 +134,7 @@ class HeldMoments:
                 await index.wait_non_stale(None, math.inf)
         if len(host.waiting) >= limits.AWAITED_SNAPSHOTS_MAX or any(index.indexer is None for index in indexes):
             raise PreconditionFailed("the indexes cannot be brought up to a snapshot at present")
-        is_exact = len(indexes) > 1
+        is_exact = len(indexes) > 1 or on_snapshot is not None
         held = HeldMoment(host.database.snapshot(), {}, 0)
         catching_up: dict[Index, Future[Moment | None]] = {}
         task = asyncio.current_task()
@@ -130,6 +142,8 @@ class HeldMoments:
         try:
             for index in indexes:
                 catching_up[index] = index.catch_up_with(host.database.snapshot(held.documents), is_exact)
+            if on_snapshot is not None:
+                on_snapshot()
             for index, reached in catching_up.items():
                 if (moment := await asyncio.wrap_future(reached)) is not None:
                     held.moments[index] = moment
@@ -165,6 +179,7 @@ class HeldMoments:
 
     async def plan(self, id: str, request: QueryRequest) -> PlannedQuery:
         """Plan a query that reads a held moment. Raises InvalidQuery, and PreconditionFailed if it cannot read it."""
+        request = replace(request, moment_id="")  # Its shape and its etag are the same at every moment.
         query = _HeldQuery(self._pipelines, await find_shape(self._pipelines, request), request)
         query.moments = self
         query.moment_id = id
@@ -210,6 +225,11 @@ class HeldMoments:
             moment.is_in_use = True
         return moment
 
+    def copy_documents(self, id: str) -> DocumentSnapshot:
+        """Return the documents of a moment as a snapshot that the caller closes. Raises PreconditionFailed."""
+        with self._lock:
+            return self._pipelines.database.snapshot(self._find(id).documents)
+
     def give_back(self, id: str, moment: HeldMoment) -> None:
         with self._lock:
             moment.is_in_use = False
@@ -244,7 +264,7 @@ class _HeldQuery(PlannedQuery):
         held = self._held = self.moments.take(self.moment_id)
         try:
             if overrides.reads_other_shards:
-                self._pipelines.database.widen(held.documents)
+                self._pipelines.database.widen(held.documents, self.moment_id)
             moment = self._moment_in(held)
             context = self._context(held.documents, moment, overrides)
         except BaseException:

@@ -59,15 +59,19 @@ class Isolation:
 
     async def survey(self, opened: OpenDatabase, collection_keys: list[bytes]) -> Survey:
         """Return the state of some collections, after the batches that are changing them now."""
-        for batch in await _find_changing(opened, collection_keys, None):
-            await batch.wait()
+        await wait_for_changes(opened, collection_keys)
         database = opened.database
         return Survey(database.id, read_changed_etags(database, collection_keys), self._applied_index(opened))
 
     async def confirm_survey(
-        self, opened: OpenDatabase, instance_id: str, changed_etags: dict[bytes, int], raft_index: int, own_name: bytes
+        self,
+        opened: OpenDatabase,
+        instance_id: str,
+        changed_etags: dict[bytes, int],
+        own_name: bytes,
+        raft_index: int = 0,
     ) -> bool:
-        """Return whether a survey still holds, and no other batch is changing its collections."""
+        """Return whether some collections have not changed after some etags, and no other batch is changing them."""
         try:
             async with asyncio.timeout(_CATCH_UP_S_MAX):
                 await self._apply_until(opened, raft_index)
@@ -75,7 +79,8 @@ class Isolation:
             return False
         if instance_id != opened.database.id or await _find_changing(opened, list(changed_etags), own_name):
             return False
-        return read_changed_etags(opened.database, changed_etags) == changed_etags
+        present = read_changed_etags(opened.database, changed_etags)
+        return all(etag <= changed_etags[key] for key, etag in present.items())
 
     def _applied_index(self, opened: OpenDatabase) -> int:
         """Return a raft index that covers the cluster-wide transactions which earlier reads have seen."""
@@ -161,6 +166,12 @@ def instance_of(opened: OpenDatabase) -> ShardInstance:
     if opened.shard.instance is None:
         raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     return opened.shard.instance
+
+
+async def wait_for_changes(opened: OpenDatabase, collection_keys: list[bytes]) -> None:
+    """Return when the batches over several shards have ended that are changing some collections now."""
+    for batch in await _find_changing(opened, collection_keys, None):
+        await batch.wait()
 
 
 async def _find_changing(

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
@@ -57,10 +57,12 @@ from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.kept_groups import GroupsSnapshot, KeptGroups, Responses
 from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, check_size, fold, plan_of, rows_in
+from pynori.server.sharding.read_cuts import HeldCut, open_at_cut, scan_at_cut
 from pynori.sharding.queries.members import call_for_series, included_extensions
-from pynori.sharding.queries.shard_context import context_ids
+from pynori.sharding.queries.shard_context import context_ids, queried_shards
 from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
@@ -92,19 +94,19 @@ class MergedIndex(OpenIndex):
     def __init__(self, index: Index, sources: list[Source], groups: MergedGroups | None) -> None:
         super().__init__(index)
         self.groups = groups
-        self._sources = sources
+        self.sources = sources
 
     @property
     def is_stale(self) -> bool:
-        return any(source.is_stale for source in self._sources)
+        return any(source.is_stale for source in self.sources)
 
     @property
     def etag(self) -> tuple[object, ...]:
-        return tuple((source.version, source.last_etag, source.is_stale) for source in self._sources)
+        return tuple((source.version, source.last_etag, source.is_stale) for source in self.sources)
 
     @property
     def stamp(self) -> str:
-        return joint_stamp([source.stamp for source in self._sources])
+        return joint_stamp([source.stamp for source in self.sources])
 
 
 class _MergedExecution(Execution):
@@ -194,26 +196,60 @@ def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, 
     return ANSWERS[topic](snapshot, id, *values) if reads.holds(id) else reads.ask(topic, id, *values)
 
 
-async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRequest) -> PlannedQuery:
+class _MergedParts(NamedTuple):
+    """What the shards have sent for one query, as `read_cuts.py` sees it."""
+
+    merged: MergedIndex
+    answers: Answers | None
+
+    @property
+    def stamps(self) -> list[str]:
+        return [source.stamp for source in self.merged.sources]
+
+    @property
+    def is_stale(self) -> bool:
+        return self.merged.is_stale
+
+    def mark_stale(self) -> None:
+        self.merged.sources = [msgspec.structs.replace(source, is_stale=True) for source in self.merged.sources]
+
+    async def keep(self, held: HeldCut) -> None:
+        await held.aclose()
+
+    async def aclose(self) -> None:
+        self.merged.index.read().close()
+
+
+async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRequest, needs_cut: bool) -> PlannedQuery:
     """Plan a query as `plan_query` does, but over all shards of the database to which `opened` belongs."""
     pipelines = opened.pipelines
     began_ms = server.clock.monotonic_ms()
     shape = await find_shape(pipelines, request)
+    shards = instance_of(opened).shards
     if shape.plan.report is not None:
         from pynori.server.sharding.merged_reports import MergedReport  # slow to import
 
         report = MergedReport(pipelines, shape, request, began_ms)
+        scan = partial(report.ask_shards, server, opened)
         with span(report.timings, "Wait"):
-            await report.ask_shards(server, opened)
+            await (scan_at_cut(shards, server.rand, request, scan) if needs_cut else scan(request))
         return report
     planned = await gil.run(request.is_long, lambda: MergedQuery(pipelines, shape, request, began_ms))
-    with span(planned.timings, "Wait"):
-        merge = Merge(server, opened, request, planned.plan, planned.values)
+
+    async def merge_parts(sent: QueryRequest) -> _MergedParts:
+        merge = Merge(server, opened, sent, planned.plan, planned.values)
         try:
-            planned.index, planned.answers = await merge.run()
+            return _MergedParts(*await merge.run())
         except IndexDiscarded:  # That shard scans now.
-            planned.index, planned.answers = await merge.run()
-    planned.shards = merge.shards
+            return _MergedParts(*await merge.run())
+
+    with span(planned.timings, "Wait"):
+        if needs_cut:
+            parts = await open_at_cut(shards, server.rand, request, queried_shards(shards.map, request), merge_parts)
+        else:
+            parts = await merge_parts(request)
+    planned.index, planned.answers = parts
+    planned.shards = shards
     return planned
 
 
@@ -234,9 +270,7 @@ class Merge:
         self._plan = plan
         self._values = values
         self._question = Question(request, values.now)
-        if opened.shard.instance is None:
-            raise ShardMoved(f"database '{opened.name}' is not sharded any more")
-        self.shards = opened.shard.instance.shards
+        self.shards = instance_of(opened).shards
         self._text_key = (opened.database.id, hash(request.text))
         self._takes_changes = not request.moment_id and can_place_late_groups(plan.query)
         self._catch_up_rounds = 0

@@ -21,6 +21,7 @@ from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline
 from pynori.queries.reports.compiler import compile_report
 from pynori.queries.reports.groups import Budget, Group, GroupTable, empty_group
 from pynori.queries.reports.scanning import scan_groups
+from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import Execution
 from pynori.queries.values import Values
 from pynori.runtime.net.calls import Streamed
@@ -78,10 +79,10 @@ class MergedReport(PlannedQuery):
     _groups: list[Group]
     _budget: Budget
 
-    async def ask_shards(self, server: Host, opened: OpenDatabase) -> None:
+    async def ask_shards(self, server: Host, opened: OpenDatabase, request: QueryRequest) -> None:
         if opened.shard.instance is None:
             raise ShardMoved(f"database '{opened.name}' is not sharded any more")
-        question = Question(self.request, self.values.now)
+        question = Question(request, self.values.now)
         async with ask_all(opened.shard.instance.shards, question, Scanned) as (self._scans, streams):
             if self._is_declined:
                 return

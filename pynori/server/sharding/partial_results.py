@@ -50,6 +50,7 @@ from pynori.queries.values import Values
 from pynori.runtime.net.calls import Items, Streamed, close_items, encode
 from pynori.runtime.scheduling import gil, jobs
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -67,6 +68,7 @@ class Host(Protocol):
     """What these queries need of the server."""
 
     clock: Clock
+    rand: Rand
     databases: Databases
     query_threads: QueryThreads
 

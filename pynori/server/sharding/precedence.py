@@ -1,4 +1,4 @@
-"""Gives a transaction precedence in all shards of a database (`documents/precedence.py`).
+"""Gives a transaction or a read precedence in all shards of a database (`documents/precedence.py`).
 
 A write waits at the instance that takes its request, before it has any lock. Any shard may take any write, so each gets
 the whole footprint. They get it in the order of their numbers, so that two transactions cannot wait for each other.
@@ -9,7 +9,8 @@ The id of such a precedence is a name and then, after spaces, the stamps of the 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +18,7 @@ import msgspec
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.guards import PrecedenceRequest
+from pynori.documents.precedence import NOTHING, Footprint
 from pynori.errors import PynoriError
 from pynori.queries.pipeline.held import stamp_of
 from pynori.queries.serializable import footprints_of
@@ -30,29 +32,45 @@ from pynori.sharding.strong.calls import PATIENCE_S
 _GIVE_CALL: Final = "give precedence"
 _END_CALL: Final = "end precedence"
 _STAMP_CALL: Final = "stamp"
+_OF_READ: Final = PrecedenceRequest(duration_ms=2_000, wait_ms=1_000)  # A read ends it much earlier, unless it fails.
 
 
 async def take(shards: Shards, rand: Rand, wanted: PrecedenceRequest) -> str:
     """Return the id of a new precedence. Shards that are unavailable are left out, since they take no writes."""
     name = rand.random_bytes(16).hex()
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + min(wanted.wait_ms, limits.PRECEDENCE_MS_MAX) / 1_000
-
-    async def give(instance: Instance) -> str:
-        wait_s = max(0.0, deadline - loop.time())
-        return str(await shards.network.send(instance, _GIVE_CALL, (name, wanted, wait_s)))
-
     try:
-        for shard in shards.map.shards:
-            with suppress(PynoriError):
-                instance, leader = await shards.reach(shard, give, writes=False)
-                if leader not in ("", instance.node):  # It gets the requests that name the shard.
-                    await give(Instance.of(shard, leader))
+        await _give_all(shards, name, wanted, ())
         stamps = await together(_read_stamp(shards, shard) for shard in shards.map.shards)
     except BaseException:
         await end(shards, name)
         raise
     return " ".join([name, *filter(None, stamps)])
+
+
+@asynccontextmanager
+async def for_read(shards: Shards, rand: Rand, collection_keys: Sequence[bytes]) -> AsyncIterator[None]:
+    """Return a context in which the writes to some collections wait."""
+    name = rand.random_bytes(16).hex()
+    try:
+        await _give_all(shards, name, _OF_READ, collection_keys)
+        yield
+    finally:
+        await end(shards, name)
+
+
+async def _give_all(shards: Shards, name: str, wanted: PrecedenceRequest, collection_keys: Sequence[bytes]) -> None:
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + min(wanted.wait_ms, limits.PRECEDENCE_MS_MAX) / 1_000
+
+    async def give(instance: Instance) -> str:
+        wait_s = max(0.0, deadline - loop.time())
+        return str(await shards.network.send(instance, _GIVE_CALL, (name, wanted, collection_keys, wait_s)))
+
+    for shard in shards.map.shards:
+        with suppress(PynoriError):
+            instance, leader = await shards.reach(shard, give, writes=False)
+            if leader not in ("", instance.node):  # It gets the requests that name the shard.
+                await give(Instance.of(shard, leader))
 
 
 async def _read_stamp(shards: Shards, shard: Shard) -> str:
@@ -75,12 +93,15 @@ async def end(shards: Shards, id: str) -> None:
         await together(end_at(instance) for instance in instances if shards.network.is_reachable(instance.node))
 
 
-async def _serve_give(opened: OpenDatabase, name: str, sent: Any, wait_s: float) -> str:
+async def _serve_give(opened: OpenDatabase, name: str, sent: Any, collection_keys: list[bytes], wait_s: float) -> str:
     """Enter the queue, and wait for it and for the writes that have passed it. Return the tag of the leader, if any."""
     wanted = msgspec.convert(sent, PrecedenceRequest)
     instance = instance_of(opened)
     queue = opened.database.precedence
-    reads, writes = await instance.read_in_thread(footprints_of, queue, wanted)
+    if collection_keys:
+        reads, writes = Footprint(set(collection_keys)), NOTHING
+    else:
+        reads, writes = await instance.read_in_thread(footprints_of, queue, wanted)
     entry = queue.enter(reads, writes, wanted.duration_ms, name)
     try:
         await queue.wait(entry, wait_s * 1_000)

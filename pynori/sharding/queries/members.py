@@ -23,7 +23,7 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
 from pynori.queries.results.includes import check_included_count, included_member
 from pynori.queries.sharding.part import Members
-from pynori.sharding.instance import fetched_in_order
+from pynori.sharding.instance import DocumentSource, fetched_in_order
 from pynori.sharding.queries.page import encode_request
 from pynori.sharding.shards import Shards, together
 from pynori.text.filters import lower
@@ -37,7 +37,9 @@ SERIES_CALL: Final = "query series"
 _decode_extensions = msgspec.json.Decoder(dict[str, dict[str, msgspec.Raw] | list[msgspec.Raw]]).decode
 
 
-async def included_documents(shards: Shards, parts: Sequence[Members]) -> AsyncIterator[bytes]:
+async def included_documents(
+    shards: Shards, parts: Sequence[Members], source: DocumentSource | None
+) -> AsyncIterator[bytes]:
     """Yield the properties of `Includes`, without its braces."""
     ids = {lower(id): id for part in parts for id in part.included_ids}
     check_included_count(len(ids))
@@ -46,7 +48,7 @@ async def included_documents(shards: Shards, parts: Sequence[Members]) -> AsyncI
             ids.pop(result_id, None)
     separator = b""
     remaining_ids = iter(ids.values())
-    async for fetched in fetched_in_order(shards, list(ids.values())):
+    async for fetched in fetched_in_order(shards, list(ids.values()), source=source):
         if member := included_member(next(remaining_ids), partial(_read, fetched)):
             yield separator + member
             separator = b","

@@ -16,7 +16,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Callable, Sequence
 from enum import IntEnum
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -40,6 +40,7 @@ from pynori.queries.sharding.part import (
 )
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.values import Values
+from pynori.sharding.instance import MomentSource
 from pynori.sharding.queries.cursors import Cursor, Match, Merge
 from pynori.sharding.queries.shard_context import context_ids, queried_shards
 from pynori.sharding.shards import Shards, together
@@ -58,6 +59,10 @@ class NewIndex(IntEnum):
     FOLLOW = 1  # Use the index that another shard has just created. Create one only if that index is gone again.
 
 
+class Closable(Protocol):
+    async def aclose(self) -> None: ...
+
+
 class ShardedQuery:
     """One query of documents. Call `open`, then `results` once, and always `aclose`."""
 
@@ -73,6 +78,7 @@ class ShardedQuery:
         self.cursors: list[Cursor] = []
         self.has_members = has_members(plan.query, request) and not wants_ids
         self._map = shard_map
+        self._held: Closable | None = None
         self._wants_ids = wants_ids
         query = plan.query
         has_index = plan.access in (Access.INDEX, Access.AUTO_INDEX)
@@ -115,7 +121,7 @@ class ShardedQuery:
         )  # the shares in `totals`, by the number of their shard and their name
         for _ in range(ROUNDS_MAX):
             await self.aclose()
-            self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
+            self.cursors = [Cursor(self.shards, shard) for shard in needed_shards(self._map, self.request, self.plan)]
             if unopened := self._open_here(open_on_loop):
                 arguments = (encode_request(self.request), totals, self._wants_ids, new_index)
                 await together(cursor.open((*arguments, may_run_natively)) for cursor, may_run_natively in unopened)
@@ -150,17 +156,6 @@ class ShardedQuery:
             cursor.begin(opening)
         return unopened
 
-    def _needed_shards(self) -> Sequence[Shard]:
-        """Return the shards whose documents the response depends on, and hence its etag."""
-        plan = self.plan
-        if context_ids(self.request):
-            return queried_shards(self._map, self.request)
-        if plan.access is not Access.IDS or not plan.ids or plan.query.includes or reads_other_shards(plan.query):
-            return self._map.all_shards()
-        if reads_cluster_state(self.request.text):  # the shards may know later values, which name other ids
-            return self._map.all_shards()
-        return list({shard.number: shard for shard in map(self._map.shard_of, plan.ids)}.values())
-
     def _first_facts(self) -> Facts:
         """Return the etag, staleness and counts of the response, as far as they are known before any match is read."""
         openings = [cursor.opening for cursor in self.cursors]
@@ -179,7 +174,26 @@ class ShardedQuery:
     @property
     def stamp(self) -> str:
         """Says which documents the query reads, in the shards that it needs."""
-        return joint_stamp([cursor.opening.stamp for cursor in self.cursors])
+        return joint_stamp(self.stamps)
+
+    @property
+    def stamps(self) -> list[str]:
+        return [cursor.opening.stamp for cursor in self.cursors]
+
+    @property
+    def is_stale(self) -> bool:
+        return self.facts.is_stale
+
+    def mark_stale(self) -> None:
+        """Have the response say that it may lack some writes."""
+        self.facts.is_stale = True
+        self.facts.result_etag = etag_number(self.facts.result_etag, True)
+
+    @property
+    def included_source(self) -> MomentSource | None:
+        """Where its included documents are read, if not in the present."""
+        moment_id = self.request.moment_id
+        return MomentSource(self.shards, self._map, moment_id) if moment_id else None
 
     @property
     def finds_groups(self) -> bool:
@@ -191,9 +205,19 @@ class ShardedQuery:
         """The members of a result that hold time series, when the request asks for their names."""
         return list(self.facts.more.get("TimeSeriesFields", ()))
 
-    async def aclose(self) -> None:
+    async def keep(self, held: Closable) -> None:
+        """Close the held moments that the query reads together with it."""
+        self._held = held
+
+    async def close_parts(self) -> None:
         for cursor in self.cursors:
             await cursor.close()
+
+    async def aclose(self) -> None:
+        await self.close_parts()
+        held, self._held = self._held, None
+        if held is not None:
+            await held.aclose()
 
     # ---- the page
 
@@ -318,6 +342,17 @@ class ShardedQuery:
 
     def _is_new(self, result: bytes) -> bool:
         return self._distinct is None or self._distinct.is_new(result)
+
+
+def needed_shards(shard_map: ShardMap, request: QueryRequest, plan: Plan) -> Sequence[Shard]:
+    """Return the shards whose documents the response to a query depends on, and hence its etag."""
+    if context_ids(request):
+        return queried_shards(shard_map, request)
+    if plan.access is not Access.IDS or not plan.ids or plan.query.includes or reads_other_shards(plan.query):
+        return shard_map.all_shards()
+    if reads_cluster_state(request.text):  # the shards may know later values, which name other ids
+        return shard_map.all_shards()
+    return list({shard.number: shard for shard in map(shard_map.shard_of, plan.ids)}.values())
 
 
 def _results_in(outcome: bytes | list[bytes] | int) -> list[bytes]:

@@ -8,6 +8,7 @@ A query that needs nothing from outside the one shard of its context is sent the
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
@@ -19,12 +20,14 @@ from pynori.documents.wire import SHARD_CONTEXT
 from pynori.errors import InvalidQuery
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.queries.dependencies import reads_cluster_state
+from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
-from pynori.queries.sharding.part import reads_other_shards
-from pynori.rql.ast import is_call, is_id, walk
+from pynori.queries.sharding.part import has_scripts, reads_other_shards
+from pynori.rql.ast import Query, is_call, is_id, walk
 from pynori.rql.parser import parse
 
 _TEXTS_CACHED: Final = 1_024  # A program has few queries, apart from their parameters.
+_REFERENCE: Final = re.compile("load|include", re.IGNORECASE)  # also in scripts
 _CONTEXT_NAME: Final = SHARD_CONTEXT.encode()
 
 
@@ -72,6 +75,22 @@ def queried_shards(shard_map: ShardMap, request: QueryRequest) -> Sequence[Shard
         return shard_map.all_shards()
     numbers = {shard_map.shard_of(id).number for id in ids}
     return [shard for shard in shard_map.shards if shard.number in numbers]
+
+
+def follows_references(request: QueryRequest) -> bool:
+    """Return whether a query may include or load documents, which it reads after it has found its matches."""
+    return _REFERENCE.search(request.text) is not None and _has_references(parsed(request))
+
+
+def _has_references(query: Query) -> bool:
+    return bool(query.includes or query.loads) or has_scripts(query)
+
+
+def shards_of_cut(shard_map: ShardMap, requests: Sequence[QueryRequest]) -> Sequence[Shard]:
+    """Return the shards of which some queries may read documents."""
+    if not requests or any(map(follows_references, requests)):
+        return shard_map.all_shards()
+    return list({shard.number: shard for request in requests for shard in queried_shards(shard_map, request)}.values())
 
 
 def sole_shard(shard_map: ShardMap, body: bytes) -> Shard | None:

@@ -156,6 +156,7 @@ class Plan:
         """Draw a run on a strong database. Beside its faults it may have an operator, conversions or lost files."""
         theme = chance.choice(("faults", "faults", "old copy", "emptied node", "operator", "conversions"))
         weights = {"audit": 3.0, "put transfer": 3.0, "patch transfer": 2.0, "claim": 2.0, "register": 2.0, "note": 2.0}
+        weights |= {"query": 1.0, "sum": 1.0}
         if chance.random() < 0.5:
             weights["cluster transfer"] = 2.0
         armed = (chance.choice(("kill", "power", "partition", "pause")),)

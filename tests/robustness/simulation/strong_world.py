@@ -101,7 +101,8 @@ class StrongWorld(World):
             self._begin_history()
 
     def _begin_history(self) -> None:
-        self._present = StrongClients(str(len(self._histories)), lambda: self.time.now)
+        # The files of indexes are not simulated.
+        self._present = StrongClients(str(len(self._histories)), lambda: self.time.now, uses_indexes=False)
         self._histories.append(self._present)
 
     def _noting_forks(self) -> Callable[[StrongInstance], None]:

@@ -4,10 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from pynori.server.sharding.read_cuts import ReadCut
 from tests.robustness.simulation import strong_scenes
 from tests.robustness.simulation.strong_shards_world import run
 
-ACTS = dict.fromkeys(("audit", "put transfer", "patch transfer", "cluster transfer", "claim", "note"), 1)
+ACTS = dict.fromkeys(
+    ("audit", "query", "sum", "put transfer", "patch transfer", "cluster transfer", "claim", "note"), 1
+)
 PLAIN = replace(
     strong_scenes.PLAIN,
     armed=("kill", "power", "partition", "pause", "jump"),
@@ -32,3 +35,13 @@ def test_the_history_is_strictly_serializable_and_no_lock_is_left(name: str) -> 
     assert not result.failure
     assert result.counts[event]
     assert result.counts["put transfer committed"]
+
+
+@pytest.mark.parametrize("act", ["query", "sum"])
+def test_the_checker_finds_reads_that_are_not_confirmed(act: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def accept(cut: ReadCut, surveys: object) -> bool:
+        return True
+
+    monkeypatch.setattr(ReadCut, "_confirm", accept)
+    plan = replace(PLAIN, armed=(), weights={act: 1, "patch transfer": 1}, active_s=2.0, acts_per_s=100.0)
+    assert ("adds up to" if act == "sum" else "query") in run(1, plan).failure

@@ -1,0 +1,231 @@
+"""Lets a read of several shards see them all as they were at one instant.
+
+**Invariant:** a read counts only if, after all of its snapshots were taken, each shard confirms that the collections
+which it reads have not changed since, and that no batch has a lock to change them. All snapshots were then current at
+the instant before the first confirmation, and had all of each batch or none of it.
+
+A read that writes have outdated takes precedence over them (`precedence.py`) and tries again. A query needs that only
+while the shards take their snapshots. They *hold* those (`queries/pipeline/held.py`), and the query waits for its index
+and runs afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
+from functools import partial
+from typing import Final, Protocol, TypeVar
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.guards import etags_in
+from pynori.errors import Overloaded, PreconditionFailed, RequestTimeout
+from pynori.queries.pipeline.held import new_moment_id
+from pynori.queries.plan.parsing import parsed
+from pynori.queries.request import QueryRequest
+from pynori.queries.serializable import collection_of
+from pynori.runtime.net.calls import Streamed
+from pynori.runtime.system.rand import Rand
+from pynori.server.sharding import isolation, precedence
+from pynori.sharding.cuts import close_streams
+from pynori.sharding.queries.shard_context import follows_references, shards_of_cut
+from pynori.sharding.shards import Shards, together
+from pynori.sharding.surveys import Survey
+
+T = TypeVar("T")
+HOLD_CALL: Final = "hold moment"
+BRIEF_WAIT_MS: Final = 250  # for its index, of a query that has not asked to wait
+_RETRY_S: Final = 0.02
+_RETRY_S_MAX: Final = 2.0  # beyond the wait for the index
+
+
+class ReadCut:
+    """One read of some shards. Belongs to one event loop."""
+
+    def __init__(self, shards: Shards, members: Sequence[Shard], collection_keys: Sequence[bytes], rand: Rand) -> None:
+        self._shards = shards
+        self._members = members
+        self._collection_keys = collection_keys
+        self._rand = rand
+
+    async def read(
+        self, read: Callable[[], Awaitable[T]], discard: Callable[[T], Awaitable[None]], is_outdated: bool = False
+    ) -> T:
+        """Return the result of a call of `read` whose snapshots are a cut. The other results are given to `discard`.
+
+        `read` takes all its snapshots before it returns. With `is_outdated`, even the first call has precedence.
+        """
+        if len(self._members) == 1:
+            await self.wait_for_batches()
+            return await read()
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
+        while True:
+            async with AsyncExitStack() as attempt:
+                if is_outdated:
+                    await attempt.enter_async_context(
+                        precedence.for_read(self._shards, self._rand, self._collection_keys)
+                    )
+                surveys = await self._survey()
+                result = await read()
+                async with AsyncExitStack() as unconfirmed:
+                    unconfirmed.push_async_callback(discard, result)
+                    if await self._confirm(surveys):
+                        await attempt.aclose()
+                        unconfirmed.pop_all()
+                        return result
+            if loop.time() > deadline:
+                raise Overloaded("writes kept changing the shards before all had taken their snapshots. Try again.")
+            is_outdated = True
+
+    async def wait_for_batches(self) -> None:
+        """Return when the batches have ended that are changing the collections now."""
+        if len(self._shards.map.shards) > 1:
+            await self._survey()
+
+    async def is_current(self, stamps: Sequence[str]) -> bool:
+        """Return whether the snapshots with these stamps, one for each member, are a cut."""
+        surveys = [
+            Survey(instance_id, dict.fromkeys(self._collection_keys, etag))
+            for stamp in stamps
+            for instance_id, etag in etags_in(stamp).items()
+        ]
+        return len(surveys) == len(self._members) and await self._confirm(surveys)
+
+    async def _survey(self) -> list[Survey]:
+        surveys = await self._shards.call_each(self._members, isolation.SURVEY_CALL, self._collection_keys)
+        return msgspec.convert(surveys, list[Survey])
+
+    async def _confirm(self, surveys: Sequence[Survey]) -> bool:
+        confirmations = (
+            self._shards.call(shard, isolation.CONFIRM_SURVEY_CALL, survey.instance_id, survey.changed_etags, b"")
+            for shard, survey in zip(self._members, surveys, strict=True)
+        )
+        return all(await together(confirmations))
+
+    async def hold(self, queries: Sequence[QueryRequest], is_leased: bool, is_outdated: bool = False) -> HeldCut:
+        """Have each member hold its snapshot of a cut, with the indexes of some queries.
+
+        Raises RequestTimeout if an index stays stale, and PreconditionFailed if another attempt may succeed.
+        """
+        take = partial(self._take_snapshots, msgspec.json.encode(queries), is_leased)
+        held = await self.read(take, HeldCut.aclose, is_outdated)
+        try:
+            await together(anext(lease.items) for lease in held.leases)
+        except BaseException:
+            await held.aclose()
+            raise
+        return held
+
+    async def _take_snapshots(self, queries_json: bytes, is_leased: bool) -> HeldCut:
+        held = HeldCut()
+
+        async def take(shard: Shard) -> None:
+            held.leases.append(await self._shards.call(shard, HOLD_CALL, held.id, queries_json, is_leased))
+
+        try:
+            await together(map(take, self._members))
+        except BaseException:
+            await held.aclose()
+            raise
+        return held
+
+
+class HeldCut:
+    """The moments that some shards hold under one id."""
+
+    def __init__(self) -> None:
+        self.id = new_moment_id()
+        self.leases: list[Streamed] = []  # Each has one item, when the indexes have reached the snapshot.
+
+    async def aclose(self) -> None:
+        await close_streams(self.leases)
+
+
+class OpenedQuery(Protocol):
+    """A query of which all shards have taken their snapshots."""
+
+    @property
+    def stamps(self) -> Sequence[str]: ...
+
+    @property
+    def is_stale(self) -> bool: ...
+
+    def mark_stale(self) -> None: ...
+
+    async def keep(self, held: HeldCut) -> None:
+        """Take over the moments that the query reads, and close them when it no longer needs them."""
+
+    async def aclose(self) -> None: ...
+
+
+Opened = TypeVar("Opened", bound=OpenedQuery)
+
+
+async def open_at_cut(
+    shards: Shards,
+    rand: Rand,
+    request: QueryRequest,
+    members: Sequence[Shard],
+    open_query: Callable[[QueryRequest], Awaitable[Opened]],
+) -> Opened:
+    """Open a query so that it reads a cut, or else says that it is stale. `members` are the shards of its matches."""
+    if request.moment_id or len(shards.map.shards) == 1:
+        return await open_query(request)
+    reads_later = follows_references(request)
+    if reads_later:
+        members = shards_of_cut(shards.map, [request])
+    cut = ReadCut(shards, members, [collection_of(parsed(request))], rand)
+    if len(members) == 1:
+        await cut.wait_for_batches()
+        return await open_query(request)
+    async with AsyncExitStack() as unused:
+        first = await open_query(request)  # It also creates the index, and raises the errors of the query.
+        unused.push_async_callback(first.aclose)
+        has_waited_in_vain = first.is_stale and request.wait_ms is not None
+        may_be_current = not (first.is_stale or reads_later)
+        if not has_waited_in_vain and not (may_be_current and await cut.is_current(first.stamps)):
+            with suppress(RequestTimeout):
+                opened, held = await _open_held(cut, request, open_query, is_outdated=may_be_current)
+                await opened.keep(held)
+                return opened
+            first.mark_stale()
+        unused.pop_all()
+        return first
+
+
+async def scan_at_cut(
+    shards: Shards, rand: Rand, request: QueryRequest, scan: Callable[[QueryRequest], Awaitable[None]]
+) -> None:
+    """Run a query that has no index on a cut. It takes too long to be tried on the present snapshots first."""
+    if request.moment_id or len(shards.map.shards) == 1:
+        await scan(request)
+        return
+    cut = ReadCut(shards, shards_of_cut(shards.map, [request]), [collection_of(parsed(request))], rand)
+    _, held = await _open_held(cut, request, scan, is_outdated=False)
+    await held.aclose()
+
+
+async def _open_held(
+    cut: ReadCut, request: QueryRequest, open_query: Callable[[QueryRequest], Awaitable[T]], is_outdated: bool
+) -> tuple[T, HeldCut]:
+    """Open a query on held moments. Raises RequestTimeout if its index does not reach them in time."""
+    loop = asyncio.get_running_loop()
+    wait_ms = request.wait_ms or BRIEF_WAIT_MS
+    deadline = loop.time() + wait_ms / 1_000
+    while True:
+        try:
+            async with AsyncExitStack() as unused:
+                held = await cut.hold([replace(request, wait_ms=wait_ms)], is_leased=True, is_outdated=is_outdated)
+                unused.push_async_callback(held.aclose)
+                opened = await open_query(replace(request, moment_id=held.id))
+                unused.pop_all()
+            return opened, held
+        except PreconditionFailed as error:  # An index was replaced, or a shard has failed over.
+            if loop.time() > deadline + _RETRY_S_MAX:
+                raise RequestTimeout(f"the shards cannot hold a common snapshot: {error.message}") from error
+        await asyncio.sleep(_RETRY_S)
