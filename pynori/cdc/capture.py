@@ -378,6 +378,7 @@ class Capture:
         collection = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
         if before is not None and root.collection in before.collections:
             collection.other_columns = before.collections[root.collection].other_columns
+            validity.track_listed_columns(collection, root)
         writer.state.collections[root.collection] = collection
         writer.state.tables |= {loader.names[table]: TableState(is_skipped) for table in root.walk()}
         for id, failure in list(writer.failures.items()):

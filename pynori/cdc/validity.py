@@ -13,7 +13,7 @@ import msgspec
 
 from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
-from pynori.cdc.state import State
+from pynori.cdc.state import CollectionState, State
 from pynori.cdc.stored import find_addition, find_occupied
 from pynori.cdc.writer import Writer
 from pynori.errors import OperationFailed
@@ -101,6 +101,8 @@ def take_fingerprints(writer: Writer, root: MappedTable, observations: Observati
     The tracked columns are added to those that the documents may hold. Raises: OperationFailed.
     """
     collection = writer.state.collections[root.collection]
+    if collection.fingerprints is not msgspec.UNSET:
+        track_listed_columns(collection, root)
     for table in root.walk():
         _check_new_columns(writer, table)
     other_columns = {
@@ -112,6 +114,14 @@ def take_fingerprints(writer: Writer, root: MappedTable, observations: Observati
     before = collection.fingerprints
     collection.fingerprints = [observations[table].fingerprint() for table in root.walk()]
     return collection.fingerprints != before
+
+
+def track_listed_columns(collection: CollectionState, root: MappedTable) -> None:
+    """If a loaded root table has just got `OtherColumns`, track what it lists, so that the rest is checked as new."""
+    if not collection.other_columns_of(root.path):
+        listed = [column for column in root.tracked_columns() if column not in root.other_columns]
+        if listed:
+            collection.other_columns = {**(collection.other_columns or {}), root.path: listed}
 
 
 def _check_new_columns(writer: Writer, table: MappedTable) -> None:

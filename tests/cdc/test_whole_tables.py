@@ -178,3 +178,15 @@ def test_a_column_that_is_left_out_later_leaves_nothing_behind(target, listed):
         target.sql("delete from transfers; delete from accounts where id = 1")
         assert etl(target, "reset").exit_code == 0
     target.holds("Accounts/", {"2": bob | {"pin": 1}})
+
+
+def test_a_table_that_becomes_whole_does_not_overwrite_the_applications_property(target):
+    target.sql("create table t (id int primary key, a int, note text); insert into t values (1, 1, 'theirs')")
+    target.define(root("t", "id a"))
+    target.holds("T/", {"1": {"id": 1, "a": 1}})
+    patch(target, "T/1", "this.note = 'mine'")
+    target.define(root("t", "id a", OtherColumns="SameName"))
+    target.says("the new column 'note' of 'public.t' would overwrite 'note'")
+    assert target.documents("T/")["1"]["note"] == "mine"
+    patch(target, "T/1", "delete this.note")
+    target.becomes(lambda: target.documents("T/")["1"].get("note"), "theirs")
