@@ -169,7 +169,11 @@ export function EtlEditor(props: EditorProps) {
   const collection = useFirstCollection();
   const EtlType = KINDS[type].stringType!;
   const complete = (task: Etl) => ({ ...task, EtlType });
-  const choices = useTaskChoices({ hasPosition: Boolean(props.id), mayReplace: ["Raven", "Sql"].includes(EtlType) });
+  const choices = useTaskChoices({
+    hasPosition: Boolean(props.id),
+    mayReplace: ["Raven", "Sql"].includes(EtlType),
+    mayDrop: Boolean(props.id) && EtlType === "Raven",
+  });
   const editing = useDefinitionDraft<Etl, EtlDraft>({
     ...taskOptions(props),
     toDraft: (task) => ({

@@ -9,10 +9,18 @@ const ON_CHANGE = [
   ["restart", "Start again from the beginning"],
 ] as const;
 
+interface Offered {
+  hasPosition: boolean;
+  mayReplace: boolean;
+  /** A new script may leave output of the earlier one in a document database. */
+  mayDrop?: boolean;
+}
+
 /** Returns the fields of a form, and the parameters that they add to its request. */
-export function useTaskChoices({ hasPosition, mayReplace }: { hasPosition: boolean; mayReplace: boolean }) {
+export function useTaskChoices({ hasPosition, mayReplace, mayDrop }: Offered) {
   const [onChange, setOnChange] = useState("");
   const [replace, setReplace] = useState(false);
+  const [leaveDropped, setLeaveDropped] = useState(false);
   const fields = (
     <>
       {hasPosition && (
@@ -30,7 +38,21 @@ export function useTaskChoices({ hasPosition, mayReplace }: { hasPosition: boole
           onChange={(value) => setReplace(Boolean(value))}
         />
       )}
+      {mayDrop && (
+        <Field
+          label="Leave in the target what a new script no longer writes"
+          {...checkbox(leaveDropped)}
+          onChange={(value) => setLeaveDropped(Boolean(value))}
+        />
+      )}
     </>
   );
-  return { fields, query: { onChange: onChange || undefined, replace: replace ? "true" : undefined } };
+  return {
+    fields,
+    query: {
+      onChange: onChange || undefined,
+      replace: replace ? "true" : undefined,
+      leaveDropped: leaveDropped ? "true" : undefined,
+    },
+  };
 }
