@@ -876,7 +876,7 @@ OUTCOME_WAIT_MS: Final = 10_000  # a client asks what became of such a write; en
 OUTCOME_RELAY_MS: Final = 1_000  # a node waits for the node that got the write
 # The largest result that is kept under a request id. All results share 32 MB, and are kept for 10 minutes.
 RECEIPT_SIZE_BYTES_MAX: Final = 8 * MIB
-NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
+NEW_DATABASE_COPIES: Final = 3  # of a new database for which no number is given, on a cluster with as many voters
 CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
 
 # ---- alerts and diagnosis

@@ -37,6 +37,8 @@ function request()
 end
 """
 
+MULTI_MASTER = {"Replication.Consistency": "Eventual"}
+
 
 class Connection:
     """Kept open; one request after the other."""
@@ -166,10 +168,10 @@ def main() -> None:
         ]))  # fmt: skip
         for url in urls:
             wait_for("a node", lambda url=url: fetch("GET", f"{url}/build/version"))
-        fetch("PUT", f"{urls[0]}/admin/databases?name=alone&replicationFactor=1", {"DatabaseName": "alone"})
+        fetch("PUT", f"{urls[0]}/admin/databases?name=alone&replicationFactor=1", {"Settings": MULTI_MASTER})
         fetch("PUT", f"{urls[0]}/admin/cluster/node?url={urls[1]}")
         wait_for("a cluster", lambda: len(fetch("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 2)  # type: ignore[index]
-        record = {"DatabaseName": "pair", "Topology": {"Members": ["A", "B"]}}
+        record = {"DatabaseName": "pair", "Settings": MULTI_MASTER, "Topology": {"Members": ["A", "B"]}}
         fetch("PUT", f"{urls[0]}/admin/databases?name=pair&replicationFactor=2", record)
         throughput(urls, given.documents, body)
         lag(urls, given.rate, given.seconds, body)

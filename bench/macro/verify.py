@@ -41,7 +41,8 @@ def make_group(urls: list[str]) -> None:
             "a member",
             lambda url=url: url in fetch("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"].values(),
         )
-    fetch("PUT", f"{urls[0]}/admin/databases?name=db&replicationFactor=3", {"DatabaseName": "db"})
+    multi_master = {"Settings": {"Replication.Consistency": "Eventual"}}
+    fetch("PUT", f"{urls[0]}/admin/databases?name=db&replicationFactor=3", multi_master)
 
 
 def main() -> None:

@@ -18,8 +18,9 @@ with nodes("a", "b", "c", "d", "e") as cluster:
         run("cluster", "add", node.url, "--url", first.url)
     for node in watchers:
         run("cluster", "add", node.url, "--watcher", "--url", first.url)
-    run("database", "create", "Shop", "--node=A", "--node=B", "--node=C", "--consistency=strong", "--url", first.url)
-    run("database", "create", "Catalog", *(f"--node={tag}" for tag in "ABCDE"), "--url", first.url)
+    run("database", "create", "Shop", "--node=A", "--node=B", "--node=C", "--url", first.url)
+    everywhere = [f"--node={tag}" for tag in "ABCDE"]
+    run("database", "create", "Catalog", *everywhere, "--consistency=eventual", "--url", first.url)
 
     with pynori.open(f"{first.url}/Shop") as shop, pynori.open(f"{first.url}/Catalog") as catalog:
         shop.put("orders/1", {"total": 10})

@@ -21,7 +21,7 @@ with nodes("zone-a", "zone-b", "zone-c") as cluster:
     for node in cluster:
         node.wait()
     first = cluster[0]
-    run("database", "create", "Shop", "--replication-factor", 3, "--consistency", "strong", "--url", first.url)
+    run("database", "create", "Shop", "--url", first.url)
     with pynori.open(f"{first.url}/Shop") as db, pynori.kv.connect(list(grpc.values()), timeout=60) as keys:
         orders = db.collection("Orders")
         orders.put({"total": 10}, id="orders/1")

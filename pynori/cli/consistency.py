@@ -8,12 +8,11 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.columns import table
-from pynori.cli.nodes import name_of, with_names
+from pynori.cli.nodes import name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
-from pynori.cluster.model.strong import STRONG
-from pynori.letters import to_lower
+from pynori.cluster.model.strong import EVENTUAL, NO_FAILOVER, SINGLE, STRONG
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.scheduling import threads
 from pynori.runtime.time.clock import SystemClock
@@ -27,6 +26,13 @@ _STATES = {
     "NeedsRecovery": "needs a recovery",
     "Unavailable": "unavailable",
 }
+_MODES = {
+    STRONG: "is strong",
+    EVENTUAL: "is eventually consistent",
+    SINGLE: "has one copy and needs no log. It is strong from its second copy on.",
+}
+_STRONG_MEANING = "it is strong: its copies act as one server while a majority is up"
+_GOALS = {STRONG: "strong consistency", EVENTUAL: "eventual consistency", SINGLE: "one copy without a log"}
 
 Status = dict[str, Any]
 
@@ -42,7 +48,7 @@ def command(url: str, name: str, mode: str | None, no_wait: bool, timeout: int |
     """Show the consistency, the leader and the members' lag of database NAME, or convert it to another mode.
 
     The database stays in use, but its writes wait during the last step. To cancel a conversion, ask for the mode that
-    the database still has.
+    the database still has. With `strong`, it also waits until new copies have become members.
     """
     path = with_query(PATH, name=name)
     with server_at(url) as client:
@@ -64,7 +70,7 @@ def _wait_for(client: HttpClient, path: str, mode: str, timeout_s: int | None) -
         status: Status = client.get_json(path)
         if status["Wanted"] != mode:
             end(exit_codes.FAILED, "the conversion was cancelled")
-        if not status["IsConverting"]:
+        if not status["IsConverting"] and not (mode == STRONG and _is_being_copied(status)):
             return status
         if status["WaitsFor"] not in (None, last_reason):
             last_reason = status["WaitsFor"]
@@ -74,12 +80,19 @@ def _wait_for(client: HttpClient, path: str, mode: str, timeout_s: int | None) -
         threads.sleep(_POLL_MS)
 
 
+def _is_being_copied(status: Status) -> bool:
+    """Return whether a running node has a new copy that cannot take over yet."""
+    return any(member["Role"] == "Promotable" and member["State"] != "Unavailable" for member in status["Members"])
+
+
 def _describe(status: Status) -> list[str]:
     is_strong = status["Consistency"] == STRONG
-    lines = [f"{status['Name']} is {'strong' if is_strong else 'eventually consistent'}"]
+    lines = [f"{status['Name']} {_MODES[status['Consistency']]}"]
     if status["IsConverting"]:
         reason = f", and waits: {with_names(status['WaitsFor'])}" if status["WaitsFor"] else ""
-        lines.append(f"it is being converted to {to_lower(status['Wanted'])} consistency{reason}")
+        lines.append(f"it is being converted to {_GOALS[status['Wanted']]}{reason}")
+    if status["Awaited"]:
+        lines.append(f"it is then copied to {names_of(status['Awaited'])}")
     if not is_strong:
         return lines
     if "Shards" not in status:
@@ -97,6 +110,8 @@ def _describe_members(status: Status) -> list[str]:
     lines.append(f"voters: {', '.join(map(name_of, status['Voters']))}")
     if status["Joining"]:
         lines.append(f"not voting yet: {', '.join(map(name_of, status['Joining']))}")
+    if len(status["Voters"]) > 1 and not status["HasFailover"]:
+        lines.append(NO_FAILOVER)
     if status["Witness"]:
         lines.append(f"witness: {name_of(status['Witness'])}")
     rows = (
@@ -104,6 +119,18 @@ def _describe_members(status: Status) -> list[str]:
         for member in status["Members"]
     )
     return lines + table(("node", "state", "last commit", "lag"), rows)
+
+
+def describe_growth(status: Status) -> list[str]:
+    """Return what an operator should know about a database that was just given another copy."""
+    if status["Awaited"]:
+        reason = f", which waits: {with_names(status['WaitsFor'])}" if status["WaitsFor"] else ""
+        return [f"{status['Name']} is copied to {names_of(status['Awaited'])} after its conversion to strong{reason}"]
+    if status["Consistency"] != STRONG:
+        return []
+    if len(status["WantedVoters"]) == 2:
+        return [_STRONG_MEANING, NO_FAILOVER]
+    return [_STRONG_MEANING]
 
 
 def say_choice(client: HttpClient, name: str) -> None:
@@ -114,7 +141,9 @@ def say_choice(client: HttpClient, name: str) -> None:
         cause = "it follows a deleted database" if database.get("IsSharded") else "it takes over kept files"
         say(f"{cause}, and is not strong yet. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
-        say("it is strong: its copies act as one server while a majority is up")
-    else:
+        say(_STRONG_MEANING)
+        if database.get("HasFailover") is False and len(database["NodesTopology"]["Members"]) > 1:
+            say(NO_FAILOVER)
+    elif database.get("Consistency") != SINGLE:
         say("it is eventually consistent: every copy takes writes, and they may conflict")
         say(f"to make the copies act as one server, run: {conversion}")

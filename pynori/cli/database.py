@@ -10,7 +10,7 @@ from pynori.cli import consistency, exit_codes, maintenance, sharding
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
-from pynori.cli.server import URL, default_replication_factor, server_at
+from pynori.cli.server import URL, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
@@ -28,7 +28,7 @@ def command() -> None:
 
     \b
     pynori database list
-    pynori database create crm --replication-factor 3 --consistency strong
+    pynori database create crm --replication-factor 3
     pynori database create crm --node A --node C            clients prefer the first node
     pynori database add-node crm                            copies it to the node with the fewest databases
     pynori database remove-node crm C                       deletes the copy on that node
@@ -87,8 +87,8 @@ def list_all(url: str) -> None:
     "--consistency",
     "mode",
     type=click.Choice(["strong", "eventual"], case_sensitive=False),
-    help="Whether the copies act as one server, or each takes writes alone. By default, replicated shards on three "
-    "voting nodes are strong, and otherwise the server's setting decides.",
+    help="Whether the copies act as one server, or each takes writes alone (multi-master).  [default: strong from the "
+    "second copy on, unless the server's setting is Eventual]",
 )
 @key_option("--key-file", "Encrypt the database with this key.")
 def create(
@@ -114,15 +114,13 @@ def create(
             if not client.is_secure:
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
-        if replication_factor is None:
-            replication_factor = len(nodes) or default_replication_factor(client)
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]
         say(f"{name} is on {names_of(members)}")
-        if mode or (len(members) > 1 and max(replication_factor, len(nodes)) > 1):
+        if mode or (len(members) > 1 and max(replication_factor or 0, len(nodes)) != 1):
             consistency.say_choice(client, name)
-    if len(members) < replication_factor:
+    if len(members) < (replication_factor or 0):
         end(exit_codes.PARTLY_DONE, f"it has fewer than {replication_factor} copies, because there are too few nodes")
 
 
@@ -161,11 +159,18 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
 @click.option("--mentor", type=NODE_AS_TAG, help="The member that sends the documents to the new node.")
 @SHARD
 def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
-    """Copy database NAME to NODE, or to the node with the fewest databases."""
+    """Copy database NAME to NODE, or to the node with the fewest databases.
+
+    A database that names no consistency becomes strong before it gets its second copy.
+    """
     with server_at(url) as client:
         answer = client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=mentor))
-    promotables = names_of(answer["Topology"]["Promotables"])
-    say(f"{describe_group(name)} is being copied to {promotables}, which becomes a member when it has all documents")
+        status = client.get_json(with_query(consistency.PATH, name=name))
+    if promotables := names_of(answer["Topology"]["Promotables"]):
+        group = describe_group(name)
+        say(f"{group} is being copied to {promotables}, which becomes a member when it has all documents")
+    for sentence in consistency.describe_growth(status):
+        say(sentence)
 
 
 @command.command("remove-node")

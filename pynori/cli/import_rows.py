@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
-from pynori.cli.server import URL, default_replication_factor, node_with, server_at
+from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
@@ -254,8 +254,7 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
     with server_at(url, timeout_ms) as client:
         try:
             if create:
-                path = f"/admin/databases?replicationFactor={default_replication_factor(client)}"
-                client.call("PUT", path, {"DatabaseName": database})
+                client.call("PUT", "/admin/databases", {"DatabaseName": database})
         except RequestFailed as error:
             if error.status != 409:
                 raise

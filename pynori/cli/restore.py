@@ -38,12 +38,12 @@ def shape_options(function: Command) -> Command:
         click.option(
             "--replication-factor",
             type=click.IntRange(1),
-            help="The number of copies on a cluster.  [default: as many as the original had, and 3 for a folder's]",
+            help="The number of copies on a cluster.  [default: 3, or more if the original had more]",
         ),
         click.option(
             "--consistency",
             type=click.Choice(["Strong", "Eventual"], case_sensitive=False),
-            help="The consistency of the copies.  [default: that of the original]",
+            help="The consistency of the copies.  [default: what the original names, or else strong]",
         ),
         click.option(
             "--allow-partial",

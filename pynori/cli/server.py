@@ -11,7 +11,6 @@ import click
 from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
-from pynori.client.copies import default_copy_count
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.client.tls import client_tls, token_address, token_of, variable_of
 from pynori.errors import BadRequest, Forbidden
@@ -98,11 +97,6 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS, token: str | None =
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
-
-
-def default_replication_factor(client: HttpClient) -> int:
-    """Return how many copies a new database gets in the client's cluster."""
-    return default_copy_count(client.get_json("/cluster/topology"))
 
 
 def node_with(url: str, database: str, token: str | None = None) -> str:

@@ -22,7 +22,6 @@ import msgspec
 
 from pynori import limits
 from pynori.api.options import Options
-from pynori.client.copies import default_copy_count
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol
 from pynori.client.sharding import ListedShard
@@ -229,14 +228,11 @@ class Discovery:
             path = with_query("/admin/secrets", name=self._name)
             if (reply := node.send(Call("POST", path, key.text().encode()), timeout_ms)).status >= 400:
                 raise reply.error()
-        reply = node.send(Call("GET", "/cluster/topology"), timeout_ms)
-        if reply.status == 200:
-            copies = default_copy_count(reply.json())
-            path = with_query("/admin/databases", name=self._name, replicationFactor=copies)
-            record: dict[str, object] = {"DatabaseName": self._name, "Encrypted": key is not None}
-            if self._options.consistency == "strong":
-                record["Settings"] = {"Replication.Consistency": "Strong"}
-            reply = node.send(Call("PUT", path, msgspec.json.encode(record)), timeout_ms)
+        record: dict[str, object] = {"DatabaseName": self._name, "Encrypted": key is not None}
+        if self._options.consistency == "strong":
+            record["Settings"] = {"Replication.Consistency": "Strong"}
+        path = with_query("/admin/databases", name=self._name)
+        reply = node.send(Call("PUT", path, msgspec.json.encode(record)), timeout_ms)
         if reply.status >= 400 and reply.status != Conflict.status:  # at a conflict, another program was faster
             raise reply.error()
 

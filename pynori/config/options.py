@@ -77,7 +77,7 @@ class Settings:
     trust_power_cuts: bool = True
     rotate_after_seconds: int = 5
     default_shard_count: int = 0
-    consistency: str = "Eventual"
+    consistency: str = "Strong"
     rehab_after_seconds: int = 60
     replace_after_seconds: int = 900
     compare_exchange_expiry_seconds: int = 60
@@ -448,9 +448,10 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Replication.Consistency",
         "consistency",
-        one_of("Eventual", "Strong"),
+        one_of("Strong", "Eventual"),
         ("consistency",),
-        "The consistency of a new database whose record has none. Replicated shards on three nodes default to Strong.",
+        "The consistency of an unsharded database that names none. With Strong, it is strong from its second copy on. "
+        "Eventual is stored in its record, and makes it multi-master.",
     ),
     Option(
         "Cluster.TimeBeforeMovingToRehabInSec",

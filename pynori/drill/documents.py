@@ -12,7 +12,7 @@ from pynori_core.documents import compare_vectors
 
 from pynori.client.http import RequestFailed
 from pynori.drill.exchange_history import NEVER, Operation, violations
-from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
 from pynori.drill.stories import DATABASE, Stories
 from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
 
@@ -25,7 +25,7 @@ class Documents(Workload):
         super().__init__(nodes)
         self._clients: list[_Client] = []
         self._stories: Stories | None = None
-        nodes.create(DATABASE)
+        nodes.create(DATABASE, MULTI_MASTER)
         nodes.ask(1, "POST", f"{PATH}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
 
     def clients(self, round: Round) -> list[Callable[[], None]]:

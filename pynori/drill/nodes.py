@@ -21,6 +21,7 @@ from pynori.runtime.net.sockets import require_free
 from pynori.runtime.reporting.problems import Severity
 from pynori.runtime.scheduling.loop_thread import LoopThread
 
+MULTI_MASTER = {"Replication.Consistency": "Eventual"}  # the settings of such a database
 FAILURES = (RequestFailed, ServerNotReachable)
 WAIT_S = 120.0  # for a start, and for a cluster to settle; the machine may be busy
 SETTINGS = (

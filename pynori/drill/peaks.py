@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
 from pynori.drill.workload import Check, Round, Workload
 
 DATABASE = "peaks"
@@ -19,7 +19,7 @@ PEAK_S, PAUSE_S = 4.0, 8.0
 class Peaks(Workload):
     def __init__(self, nodes: Nodes) -> None:
         super().__init__(nodes)
-        nodes.create(DATABASE)
+        nodes.create(DATABASE, MULTI_MASTER)
         nodes.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DATABASE}", {"ResolveToLatest": True})
 
     def clients(self, round: Round) -> list[Callable[[], None]]:

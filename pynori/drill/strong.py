@@ -21,7 +21,7 @@ import pynori
 from pynori.client.http import RequestFailed, ServerNotReachable
 from pynori.cluster.model import strong
 from pynori.drill.append_history import Outcome, Transaction
-from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
 from pynori.drill.strong_clients import UNIQUE_RULE, Act, Request, Response, StrongClients, apply_transfer
 from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
 from pynori.errors import PynoriError
@@ -37,8 +37,8 @@ LOAD_IDS_MAX = 1_000
 class Strong(Workload):
     def __init__(self, nodes: Nodes) -> None:
         super().__init__(nodes)
-        nodes.create(DATABASE, {strong.SETTING: strong.STRONG})
-        nodes.create(CONVERTED)
+        nodes.create(DATABASE)
+        nodes.create(CONVERTED, MULTI_MASTER)
         nodes.ask(1, "PUT", f"/databases/{DATABASE}/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
         self._clients = StrongClients("", time.monotonic)
         self._notes: list[Observation] = []  # the acknowledged writes to the converted database

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 import pynori
-from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
 from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
 from pynori.errors import Unavailable
 
@@ -27,7 +27,7 @@ WORKERS = ("shared", "shared", "single", "single")  # "shared" has concurrent wo
 class Subscriptions(Workload):
     def __init__(self, nodes: Nodes) -> None:
         super().__init__(nodes)
-        nodes.create(DATABASE)
+        nodes.create(DATABASE, MULTI_MASTER)
         nodes.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DATABASE}", {"ResolveToLatest": True})
         shared = {"Name": "shared", "Query": "from Tasks", "IncludeDeletions": True}
         for definition in (shared, {"Name": "single", "Query": "from Tasks where n >= 0"}):

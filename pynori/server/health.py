@@ -18,7 +18,7 @@ from pynori.runtime.time.clock import wire_time
 from pynori.server.base.conditions import ONLINE, Condition, condition_of
 from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
-from pynori.server.strong.status import describe_local_members
+from pynori.server.strong.status import describe_local_members, describe_missing_failover
 
 
 def live(server: Server) -> tuple[int, bytes]:
@@ -52,6 +52,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
     space = None if server.disk_watch is None else server.disk_watch.measure()
     certificate = server.certificate_health
     strong_members = describe_local_members(server.databases) if has_causes else {}
+    notes = describe_missing_failover(server.state) if has_causes else []
     return {
         "status": _status(server, problems),
         **_node(server),
@@ -60,6 +61,7 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
         **({"strong_databases": strong_members} if strong_members else {}),
+        **({"notes": notes} if notes else {}),
         **(_conditions(server, server.databases.names()) if has_causes else {}),
         **_problem_lists(problems),
     }

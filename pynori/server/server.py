@@ -202,6 +202,7 @@ class Server:
             etl_folders=Folders(settings.etl_root, None if directory is None else directory.path),
             unload_rules=unload_rules,
             is_damaged=self._is_damaged,
+            default_consistency=settings.consistency,
         )
 
     def _is_damaged(self, key: str) -> bool:

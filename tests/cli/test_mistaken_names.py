@@ -118,8 +118,8 @@ def test_a_compaction_keeps_tombstones_unless_it_is_asked_to_purge(tmp_path: Pat
 
 
 def test_the_folder_of_a_strong_member_is_read_with_a_doubt_and_never_written(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
-        served = cluster.create()
+    with running_cluster(tmp_path, 1) as cluster:
+        served = cluster.create(Settings={"Replication.Consistency": "Strong"})
         served.store({"things/1": {}})
         folder = cluster.nodes[0].directory / "Databases" / served.name
     (schema := tmp_path / "schema.json").write_text("{}")

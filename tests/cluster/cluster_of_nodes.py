@@ -1,4 +1,7 @@
-"""Several nodes in one process, over real sockets and files, for tests of what they do together."""
+"""Several nodes in one process, over real sockets and files, for tests of what they do together.
+
+Most of those are about replication, so the nodes make multi-master databases unless they get another `consistency`.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +33,7 @@ class Node:
 
     async def start(self) -> Node:
         settings = {"disk_free_warn_percent": 0, "disk_free_refuse_percent": 0} | self.settings  # on any disk
+        settings.setdefault("consistency", "Eventual")
         self.server = await Server.start(Settings(data_dir=self.directory, **settings), on_demand=True)
         scheme = "https" if self.server.secured else "http"
         self.listener = await listen(self.server, Address(scheme, "127.0.0.1", self.port))

@@ -19,7 +19,7 @@ from tests.waiting import wait_until
 VOLATILE = frozenset(
     ("@change-vector", "@last-modified", "ChangeVector", "LastModified", "DatabaseChangeVector", "Etag", "NodeTag")
 )
-EVENTUAL = {"Replication.Consistency": "Eventual"}  # Replicated shards on three nodes are otherwise strong.
+EVENTUAL = {"Replication.Consistency": "Eventual"}  # Replicas are otherwise strong.
 _numbers = itertools.count(1)
 
 
@@ -140,10 +140,10 @@ class Cluster:
         if shard_count:
             shards = {str(number): {"Members": self._tags_from(number, factor)} for number in range(shard_count)}
             record["Sharding"] = {"Shards": shards}
-            if factor > 1:
-                record["Settings"] = {**EVENTUAL, **record.get("Settings", {})}
         else:
             record.setdefault("Topology", {"Members": self._tags_from(0, factor)})
+        if factor > 1:
+            record["Settings"] = {**EVENTUAL, **record.get("Settings", {})}
         database = Db(self.nodes[0].url, name)
         database.server.ask(
             "PUT", "/admin/databases", {"DatabaseName": name, **record}, name=name, replicationFactor=factor

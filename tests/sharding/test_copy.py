@@ -50,18 +50,18 @@ def test_a_source_that_splits_during_its_copy_is_whole(db, tmp_path, monkeypatch
         assert sorted(thing["Serial"] for thing in copy.collection("Things")) == list(range(60))
 
 
-def test_a_restore_makes_the_copies_that_the_original_had(own_cluster, tmp_path):
+def test_a_restore_makes_three_copies_unless_it_is_given_a_number(own_cluster, tmp_path):
     """The new ids of each copy differ from those that the original has given out since."""
     for shard_count, factor in ((0, 3), (0, 2), (2, 3)):
         db = own_cluster.create(shard_count, factor)
         db.store({f"things/{n}": {"Serial": n} for n in range(20)})
         file = back_up(db, tmp_path / db.name)
         again, single = Db(db.url, f"{db.name}-again"), Db(db.url, f"{db.name}-single")
-        assert f"It has {factor} copies" in run("restore", file, address(again)).stderr
-        assert member_counts(again) == [factor] * (shard_count or 1)
+        assert "It has 3 copies" in run("restore", file, address(again)).stderr
+        assert member_counts(again) == [3] * (shard_count or 1)
         run("restore", file, address(single), "--replication-factor", 1)
         assert member_counts(single) == [1] * (shard_count or 1)
-        for node in own_cluster.nodes[: 3 if factor == 3 else 1]:
+        for node in own_cluster.nodes:
             assert len(again.through(node).ask("GET", "/hilo/next", tag="things")["ServerTag"]) == 4
 
 

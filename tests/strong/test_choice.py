@@ -25,10 +25,10 @@ def test_another_value_is_refused(cluster, settings):
 
 
 def test_the_setting_of_the_server_is_the_default_of_new_databases(tmp_path):
-    with running_cluster(tmp_path, 1, "--consistency", "strong") as cluster:
-        assert "StrongSequence" not in record_of(cluster.create(Settings={SETTING: "eventual"}))
-        assert "StrongSequence" in record_of(cluster.create())
-        assert record_of(cluster.create(2))["Settings"] == STRONG
+    with running_cluster(tmp_path, 1, "--consistency", "eventual") as cluster:
+        assert "StrongSequence" in record_of(cluster.create(Settings={SETTING: "strong"}))
+        assert record_of(cluster.create())["Settings"] == {SETTING: "Eventual"}
+        assert record_of(cluster.create(2))["Settings"] == {}
 
 
 @pytest.mark.parametrize(

@@ -131,6 +131,8 @@ class Person:
         confirm(self.page, "Create")
         menu(self.page, "Databases")
         expect(self.card(database)).to_be_visible()
+        if not (factor or on):  # A single server's form does not offer the choice.
+            self.scenario.ask(1, "POST", f"/admin/databases/consistency?name={database}&mode=eventual")
 
     def add_to_group(self, tag: str) -> None:
         press(self.page, "Add node")

@@ -262,7 +262,7 @@ def test_a_replicated_database_is_strong_and_can_be_converted(page: Page, cluste
     visit(page, cluster.url(1), "databases")
     press(page, "Create database")
     fill(page, Name="Ledger")
-    expect(page.get_by_role("dialog").get_by_label("Consistency")).to_have_value("Strong")
+    expect(page.get_by_role("dialog").get_by_label("Consistency")).to_have_value("")
     for tag in "AB":
         page.get_by_label(f"On node {tag}").check()
     press(page.get_by_role("dialog"), "Create")

@@ -263,6 +263,17 @@ def test_the_operator_of_a_cluster_is_told_to_stop_all_nodes() -> None:
     assert "Stop all 3 nodes" in advice
 
 
+@pytest.mark.parametrize(
+    ("members", "setting", "is_named"), [("AB", None, True), ("A", None, False), ("AB", "Eventual", False)]
+)
+def test_replicas_that_will_become_strong_are_named_with_the_step_that_prevents_it(
+    members: str, setting: str | None, is_named: bool
+) -> None:
+    tables = tables_with(Topology={"Members": [*members]}, Settings={"Replication.Consistency": setting})
+    advice = "".join(advice_for_earlier_release(tables))
+    assert ("pynori database consistency Shop eventual" in advice) is is_named
+
+
 def test_tasks_that_send_or_store_data_in_the_clear_get_advice() -> None:
     replication = {"ExternalReplications": [{"TaskId": 7, "Name": "far"}]}
     [paused] = advice_for_earlier_release(tables_with(**replication))

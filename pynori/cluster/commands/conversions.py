@@ -1,4 +1,4 @@
-"""Commands that convert a database to the consistency which its setting asks for (`server/strong/conversions.py`).
+"""Commands that convert a database to the consistency that it is to have (`server/strong/conversions.py`).
 
 Each has the fields name, group and id, which is that of the conversion as its proposer has read it, or 0. It raises
 RaftConcurrency if the conversion has another id by now, so a proposer that has been replaced can do no harm.
@@ -11,6 +11,7 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage
 from pynori.errors import RaftConcurrency
 
@@ -20,11 +21,16 @@ def set_stage(view: View, fields: Fields, index: int) -> None:
 
     fields: also stage and waits_for.
     """
+    set_stage_towards(view, fields, index, strong.is_wanted(view.record(fields["name"])))
+
+
+def set_stage_towards(view: View, fields: Fields, index: int, is_wanted: bool) -> None:
+    """Apply `set_stage` to a database that is to have a log, or none."""
     record = _unchanged_record(view, fields)
     conversion = strong.conversion_of(record)
     stage = Stage.ENDING if conversion.stage is Stage.ENDING else Stage(fields["stage"])
     plain_record = {field: value for field, value in record.items() if field != strong.CONVERSION}
-    if conversion.stage is not Stage.ENDING and not strong.is_converting_in_place(plain_record):
+    if conversion.stage is not Stage.ENDING and (is_wanted == strong.is_strong(record) or is_shard(record)):
         view.put_record(plain_record, index)
         return
     id = conversion.id if stage is conversion.stage else index
@@ -33,7 +39,7 @@ def set_stage(view: View, fields: Fields, index: int) -> None:
 
 
 def make_strong(view: View, fields: Fields, index: int) -> None:
-    """Begin the sequence of a fenced database.
+    """Begin the sequence of a fenced database, and add the instances that have waited for that.
 
     fields: also sealed, the tags of the instances that were compared; sources, the ids of the equal ones.
     """
@@ -45,6 +51,7 @@ def make_strong(view: View, fields: Fields, index: int) -> None:
     strong_groups.begin_sequence(view, _without_mode(record), fields["sources"], index)
     begun = view.record(fields["name"])
     view.put_record({**begun, strong.FIELD: {**begun[strong.FIELD], "Seal": fields["id"]}}, index)
+    databases.add_awaited(view, fields["name"], index)
 
 
 def make_eventual(view: View, fields: Fields, index: int) -> None:

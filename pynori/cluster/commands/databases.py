@@ -28,7 +28,7 @@ from pynori.cluster.commands import (
 )
 from pynori.cluster.commands.compare_exchange import forget_expiry
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model import database_topology, sharding, strong, topology
 from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances, values_id
@@ -60,7 +60,7 @@ def create(view: View, fields: Fields, index: int) -> None:
 def create_strong(view: View, fields: Fields, index: int) -> None:
     """Create a database as `create` does, with a sequence of commits that starts empty (version 3).
 
-    One that may take over kept files gets no sequence. Its setting has it converted, with their documents.
+    One that may take over kept files gets no sequence. It is converted, with their documents.
     """
     name = fields["record"]["DatabaseName"]
     holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
@@ -121,6 +121,7 @@ def update(view: View, fields: Fields, index: int) -> None:
     if record.get("Client") is not None and record["Client"] != current.get("Client"):
         record["Client"] = {**record["Client"], "Etag": index}
     view.put_record(record, index)
+    add_awaited(view, record["DatabaseName"], index)
 
 
 def change_topology(view: View, fields: Fields, index: int) -> None:
@@ -129,6 +130,11 @@ def change_topology(view: View, fields: Fields, index: int) -> None:
     fields: name; topology; expected_index, the topology's stamp when it was read.
     """
     record = view.record(fields["name"])
+    put_topology(view, record, with_delayed_copies(view, record, check_topology(view, record, fields)), index)
+
+
+def check_topology(view: View, record: Record, fields: Fields) -> Topology:
+    """Return the topology in the fields of `change_topology`, or raise the error with which that is refused."""
     stamp = Topology.of_record(record).stamp
     if stamp != fields["expected_index"]:
         raise RaftConcurrency(
@@ -137,7 +143,24 @@ def change_topology(view: View, fields: Fields, index: int) -> None:
         )
     changed = Topology(fields["topology"])
     strong_groups.refuse_members_without_vote(view, record, changed)
-    put_topology(view, record, changed, index)
+    return changed
+
+
+def with_delayed_copies(view: View, record: Record, changed: Topology) -> Topology:
+    """Return a changed topology, whose new instances are only awaited if the database must become strong first."""
+    if not strong.delays_copies(record):
+        return changed
+    delayed = database_topology.delay_additions(Topology.of_record(record), changed)
+    check_nodes(view, delayed.awaited)
+    return delayed
+
+
+def add_awaited(view: View, name: str, index: int) -> None:
+    """Give a database the instances that it awaits, unless they still have to wait."""
+    record = view.record(name)
+    group = Topology.of_record(record)
+    if group.awaited and not strong.delays_copies(record):
+        put_topology(view, record, database_topology.add_awaited(group), index)
 
 
 def put_topology(view: View, record: Record, changed: Topology, index: int) -> None:
@@ -196,6 +219,9 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
     """
     for key in view.keys("records"):
         record = view.get("records", key)
+        if tag in (group := Topology.of_record(record)).awaited:
+            awaited = {other: source for other, source in group.awaited.items() if other != tag}
+            put_topology(view, record, database_topology.with_awaited(group, awaited), index)
         if tag not in instances(record):
             continue
         if len(instances(record)) == 1:

@@ -10,6 +10,7 @@ from pynori import limits
 from pynori.cluster.commands import databases, instance_files
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record
 from pynori.errors import OperationFailed, RaftConcurrency
 
 SETTINGS = "supervisor"  # key of the table `cluster`
@@ -25,6 +26,12 @@ def change(view: View, fields: Fields, index: int) -> None:
 
     Raises: RaftConcurrency, OperationFailed.
     """
+    record = check_decision(view, fields)
+    put_decision(view, fields, databases.with_delayed_copies(view, record, Topology(fields["topology"])), index)
+
+
+def check_decision(view: View, fields: Fields) -> Record:
+    """Return the record that a decision is about, or raise the error with which `change` is refused."""
     if view.term != fields["term"]:
         raise RaftConcurrency(f"the decision was made in term {fields['term']}, but the current term is {view.term}")
     if (view.get("cluster", SETTINGS) or {}).get("suspended"):
@@ -32,7 +39,11 @@ def change(view: View, fields: Fields, index: int) -> None:
     record = view.record(fields["name"])
     if Topology.of_record(record).stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the decision")
-    changed = Topology(fields["topology"])
+    return record
+
+
+def put_decision(view: View, fields: Fields, changed: Topology, index: int) -> None:
+    record = view.record(fields["name"])
     databases.put_topology(view, record, changed, index)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])

@@ -10,11 +10,12 @@ knows the names in that JSON: all other code reads the attributes of `Topology`,
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
 
-Five fields exist only while they are in use. `Added` lists the instances, of any role, that began when others may
+Six fields exist only while they are in use. `Added` lists the instances, of any role, that began when others may
 have had documents already. `Moves` has, by the tag of an instance, that of the Promotable which is to replace it.
 `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag of a surplus
 Promotable or a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent` lists the
-Members whose tasks other Members run, because their nodes have stopped responding.
+Members whose tasks other Members run, because their nodes have stopped responding. `Awaited` has the nodes that get
+an instance as soon as the database is strong, each with the tag of the instance that it is to replace, or "".
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 
@@ -91,6 +92,7 @@ class Topology:
         self.statuses: Final[Mapping[str, str]] = as_object(stored.get("PromotablesStatus"))
         self.reasons: Final[Mapping[str, str]] = as_object(stored.get("DemotionReasons"))
         self.moves: Final[Mapping[str, str]] = as_object(stored.get("Moves"))
+        self.awaited: Final[Mapping[str, str]] = as_object(stored.get("Awaited"))  # these have no instance yet
 
     @classmethod
     def of_record(cls, record: Mapping[str, Any]) -> Topology:
@@ -262,6 +264,10 @@ def with_moves(topology: Topology, moves: Mapping[str, str]) -> Topology:
     return _with_optional(topology, "Moves", dict(moves))
 
 
+def with_awaited(topology: Topology, awaited: Mapping[str, str]) -> Topology:
+    return _with_optional(topology, "Awaited", dict(awaited))
+
+
 def with_paused(topology: Topology, tags: Sequence[str]) -> Topology:
     return _with_optional(topology, "PausedReplication", list(tags))
 
@@ -295,6 +301,26 @@ def of_orchestrators(like: Topology, nodes: Sequence[str], id: str, replication_
 def move(topology: Topology, source: str, target: str, asked_mentor: str | None = None) -> Topology:
     """Begin a move by adding an instance on `target`. Once that is a Member, the supervisor retires `source`."""
     return with_moves(add(topology, target, asked_mentor, grows=False), {**topology.moves, source: target})
+
+
+def delay_additions(before: Topology, changed: Topology) -> Topology:
+    """Return the topology of a group with one instance, in which those that `changed` adds are only awaited."""
+    sources = {target: source for source, target in changed.moves.items()}
+    added = {tag: sources.get(tag, "") for tag in changed.instances if tag not in before.instances}
+    if not added:
+        return changed
+    awaited = {**changed.awaited, **added}
+    factor = max(changed.replication_factor, 1 + sum(not source for source in awaited.values()))
+    return with_awaited(with_factor(with_dynamic(before, changed.is_dynamic), factor), awaited)
+
+
+def add_awaited(topology: Topology) -> Topology:
+    """Add the instances that are awaited."""
+    changed = with_awaited(topology, {})
+    for tag, source in topology.awaited.items():
+        if tag not in changed.instances:
+            changed = move(changed, source, tag) if source else add(changed, tag, grows=False)
+    return with_additions(topology, changed)
 
 
 def drain(topology: Topology, tag: str) -> Topology:
@@ -347,7 +373,7 @@ def only_on(topology: Topology, tag: str) -> Topology:
     """Return the topology with one Member and no other instance. The replication factor stays."""
     alone = _with(topology, Members=[tag], Promotables=[], Rehabs=[], PriorityOrder=[])
     alone = _with(alone, PredefinedMentors={}, DemotionReasons={}, PromotablesStatus={})
-    return with_paused(with_moves(alone, {}), [])
+    return with_paused(with_awaited(with_moves(alone, {}), {}), [])
 
 
 def hand_over(topology: Topology, tag: str, keeper: str, shrinks: bool) -> Topology:
@@ -449,7 +475,10 @@ def given(topology: Topology, asked: Mapping[str, Any], nodes: Iterable[str]) ->
         notes = asked[field] if isinstance(asked.get(field), dict) else as_object(topology.stored.get(field))
         changed = _with(changed, **{field: {tag: note for tag, note in notes.items() if tag in tags}})
     changed = with_dynamic(changed, bool(asked.get("DynamicNodesDistribution", topology.is_dynamic)))
-    return with_factor(changed, max(len(tags), as_integer(asked.get("ReplicationFactor"))))
+    factor = as_integer(asked.get("ReplicationFactor"))
+    if 0 < factor <= len(tags):
+        changed = with_awaited(changed, {})
+    return with_factor(changed, max(len(tags), factor))
 
 
 def _tags(asked: Mapping[str, Any], field: str) -> list[str]:

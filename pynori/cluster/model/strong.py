@@ -1,7 +1,8 @@
 """Strong databases in the cluster's state: their setting, their sequences of commits, and the Raft groups of those.
 
-The setting says what is wanted. A database *is* strong while its record has the field `StrongSequence`, which only
-commands write. Each Raft group has an entry in the table `cluster`. TABLES.md has the fields of both.
+`is_wanted` and `copy_count` are the one rule for every way in which a database is made or grows. A database *is*
+strong while its record has the field `StrongSequence`, which only commands write.
+Each Raft group has an entry in the table `cluster`. TABLES.md has the fields of both.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
+from pynori import limits
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, OperationFailed
@@ -20,11 +22,13 @@ from pynori.letters import to_lower
 SETTING: Final = "Replication.Consistency"
 STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
+SINGLE: Final = "Single"  # shown for a database that names no consistency, and needs no log for its one copy
 FIELD: Final = sharding.SEQUENCE
 CONVERSION: Final = "StrongConversion"
 END: Final = sharding.SEQUENCE_END
 OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one group's files, and no client sets them.
 BY_DEFAULT: Final = "IsStrongByDefault"  # marks a division whose switch gives the database the setting Strong
+NO_FAILOVER: Final = "there is no failover yet, because both of two voters are needed. Add a third node to the cluster."
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
 GROUP_COUNT: Final = "strong/groups"  # how many numbers have been given out
@@ -92,7 +96,18 @@ def is_strong(record: Mapping[str, Any]) -> bool:
 
 
 def mode_of(record: Mapping[str, Any]) -> str:
-    return STRONG if is_strong(record) else EVENTUAL
+    """Return the consistency that a database has now, as operators see it."""
+    if is_strong(record):
+        return STRONG
+    is_single = not setting_of(record) and len(Topology.of_record(record).instances) == 1
+    return SINGLE if is_single and not sharding.is_shard(record) else EVENTUAL
+
+
+def wanted_mode_of(record: Mapping[str, Any]) -> str:
+    """Return the consistency that a database is to have, as operators see it."""
+    if is_wanted(record):
+        return STRONG
+    return EVENTUAL if setting_of(record) or sharding.is_shard(record) else SINGLE
 
 
 def setting_of(record: Mapping[str, Any]) -> str:
@@ -109,14 +124,44 @@ def _is_setting(name: str) -> bool:
 
 
 def is_wanted(record: Mapping[str, Any]) -> bool:
-    """Return whether a database is to be strong."""
-    if (mode := setting_of(record)) or not sharding.is_shard(record):
-        return mode == STRONG
-    return BY_DEFAULT in (record[sharding.SHARDED_DATABASE]["Resharding"] or {})
+    """Return whether a database is to have a log, in which its copies agree on each commit.
+
+    One that names no consistency has none while it has one copy, and has one from its second copy on. It keeps the log
+    while it only lacks copies that its replication factor asks for.
+    """
+    if sharding.is_shard(record) and not setting_of(record):
+        return is_strong(record) or BY_DEFAULT in (record[sharding.SHARDED_DATABASE]["Resharding"] or {})
+    group = Topology.of_record(record)
+    kept_count = group.replication_factor if is_strong(record) else 0
+    return is_wanted_with(record, max(len(group.instances) + len(group.awaited), kept_count))
+
+
+def is_wanted_with(record: Mapping[str, Any], copy_count: int) -> bool:
+    """Return whether an unsharded database is to have a log when it has so many copies."""
+    mode = setting_of(record)
+    return mode == STRONG if mode else copy_count > 1
+
+
+def copy_count(asked_count: int | None, cluster: Mapping[str, Any]) -> int:
+    """Return how many copies a new database gets: as many as were asked for, or else three, as far as there are nodes.
+
+    A node that has just joined counts already, so the result does not depend on whether it has been promoted yet.
+    """
+    nodes = topology.nodes(cluster).values()
+    voter_count = sum(node["role"] != topology.WATCHER for node in nodes)
+    return max(1, min(asked_count or min(voter_count, limits.NEW_DATABASE_COPIES), len(nodes)))
+
+
+def delays_copies(record: Mapping[str, Any]) -> bool:
+    """Return whether a database must get its log before its second copy, so that it is never replicated and weak."""
+    if sharding.is_shard(record) or len(Topology.of_record(record).instances) > 1:
+        return False
+    has_lasting_log = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
+    return is_wanted_with(record, 2) and not has_lasting_log
 
 
 def is_converting(record: Mapping[str, Any]) -> bool:
-    """Return whether a database has yet to reach the mode that its setting asks for."""
+    """Return whether a database has yet to reach the mode that it is to have."""
     is_current = sharding.state_of(record) in (sharding.State.SERVING, sharding.State.FENCED)
     return CONVERSION in record or (is_current and is_wanted(record) != is_strong(record))
 
@@ -129,6 +174,16 @@ def is_converting_in_place(record: Mapping[str, Any]) -> bool:
 def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any]:
     """Return a copy of a database's settings that asks for a mode."""
     return {name: value for name, value in (settings or {}).items() if not _is_setting(name)} | {SETTING: mode}
+
+
+def with_default_setting(record: Mapping[str, Any], server_mode: str) -> dict[str, Any]:
+    """Return the record of an unsharded database with a server's choice of `Eventual`, unless it names its own.
+
+    A server's `Strong` is the rule itself. Stored in a record, it would give a log to a database with one copy.
+    """
+    if server_mode == STRONG or setting_of(record):
+        return dict(record)
+    return {**record, "Settings": with_setting(record.get("Settings"), EVENTUAL)}
 
 
 def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
@@ -206,6 +261,11 @@ class Voters:
     tags: list[str]  # sorted. Voters that were removed from the cluster by force have no tag, and are not listed.
     quorum: int
     joining: list[str]  # the wanted voters that do not vote yet
+
+    @property
+    def has_failover(self) -> bool:
+        """Whether a majority remains after the loss of any one voter."""
+        return len(self.tags) > self.quorum
 
     def has_majority_without(self, away: Collection[str]) -> bool:
         return sum(tag not in away for tag in self.tags) >= self.quorum

@@ -117,7 +117,7 @@ class DatabaseRecords:
     # ------------------------------------------------------------ changing
 
     async def create(
-        self, given: dict[str, Any], replication_factor: int, holders: Sequence[str] = (), is_strong: bool = False
+        self, given: dict[str, Any], replication_factor: int, holders: Sequence[str] = ()
     ) -> tuple[int, Record]:
         """Create a database on the nodes that `given` names, and on others up to the replication factor.
 
@@ -143,7 +143,7 @@ class DatabaseRecords:
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
         if holders:
             fields["holders"] = list(holders)
-        version = 3 if is_strong else 2
+        version = 3 if strong.is_wanted_with(record, max(replication_factor, len(named))) else 2
         index = await propose_creation(replica, "database.create", fields, version)
         return index, records.complete(replica.record(record["DatabaseName"]))
 
@@ -158,7 +158,7 @@ class DatabaseRecords:
                 expected_index = record["Etag"]
                 earlier_mode = strong.setting_of(record)
                 change(record)
-                if earlier_mode == strong.STRONG and not strong.setting_of(record):  # It keeps its consistency.
+                if earlier_mode and not strong.setting_of(record):  # Clients drop or replace settings unawares.
                     record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
                 fields = {"name": name, "record": record, "expected_index": expected_index}
                 try:

@@ -29,7 +29,8 @@ date, a *Promotable* is new, and a *Rehab* is a former Member. The last two catc
 9. A Member that was not heard of for the takeover period is listed as silent, so the others run its tasks. It gets them
    back when it has what they had.
 
-No rule makes an instance of a strong database a Member before its node votes.
+No rule makes an instance of a strong database a Member before its node votes. The command delays a second
+instance until the database is strong, and the rules count it as present meanwhile.
 
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
@@ -429,7 +430,7 @@ class _Group:
         # A removal that lowers the factor needs no replacement, even if the node has died.
         awaited = [tag for tag, terms in leaving.items() if terms.shrinks or not self.is_gone(tag)]
         present = [tag for tag in instances if tag in awaited or not (self.is_gone(tag) or self.is_retired(tag))]
-        if len(present) >= self.topology.replication_factor or not self.fresh_members():
+        if len(present) + len(self.topology.awaited) >= self.topology.replication_factor or not self.fresh_members():
             return
         retired = next(
             (
@@ -444,7 +445,7 @@ class _Group:
             return
         free_nodes = [
             tag for tag, node in self.nodes.items()
-            if tag not in instances and self.now_ms - node.seen_ms <= limits.REPORT_FRESH_MS
+            if tag not in (*instances, *self.topology.awaited) and self.now_ms - node.seen_ms <= limits.REPORT_FRESH_MS
         ]  # fmt: skip
         if free_nodes:
             lost = ", ".join(tag for tag in instances if tag not in present) or "nobody"

@@ -32,7 +32,7 @@ async def put(request: Request) -> Response:
 
     def change(record: Record) -> None:
         nonlocal was_wanted
-        was_wanted = strong.is_wanted(record) == (mode == strong.STRONG)
+        was_wanted = strong.wanted_mode_of(record) == mode
         record["Settings"] = strong.with_setting(record["Settings"], mode)
 
     raft_index = await state.records.update(name, change)

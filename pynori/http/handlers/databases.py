@@ -17,6 +17,7 @@ from pynori.cluster.model.database_topology import LISTS_OF_NODES, Topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.cluster.model.sharding import plain_name
+from pynori.cluster.model.stored_json import as_object
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
@@ -135,15 +136,23 @@ DEFINITIONS = (
 )  # fmt: skip
 
 
-async def _choose_replication_factor(request: Request) -> int:
+async def _choose_replication_factor(request: Request, record: Record) -> int:
     """Return the replication factor of a new database. With more than there are nodes, it gets a copy on each."""
     state = request.server.state
-    requested = request.number("replicationfactor", 1, 0, 1_000)
+    requested = request.number("replicationfactor", 0, 0, 1_000) or _copies_named_in(record)
     if not state.is_passive and not state.topology_id:
         await state.driver.read_barrier()  # this node has just joined, and knows only itself
-    if requested > len(topology.nodes(state.topology)):
+    if (requested or limits.NEW_DATABASE_COPIES) > len(topology.nodes(state.topology)):
         await request.server.databases.catch_up("")
-    return min(requested, len(topology.nodes(state.topology)))
+    return strong.copy_count(requested, state.topology)
+
+
+def _copies_named_in(record: Record) -> int:
+    """Return the least number of copies that a record asks for in its topology or those of its shards, or 0."""
+    shards = as_object(as_object(record.get("Sharding")).get("Shards")).values()
+    groups = [Topology(as_object(shard)) for shard in shards] or [Topology.of_record(record)]
+    counts = [max(group.replication_factor, len(group.members)) for group in groups]
+    return max(1, min(counts)) if any(counts) else 0
 
 
 async def create(request: Request) -> Response:
@@ -167,7 +176,7 @@ async def create(request: Request) -> Response:
             index = await request.server.databases.set_disabled(name, disabled)
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": existing["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
-    copies = await _choose_replication_factor(request)
+    copies = await _choose_replication_factor(request, record)
     record = with_default_shards(record, request.server.settings.default_shard_count)
     holders: list[str] = []
     has_kept_shards = False
@@ -180,11 +189,8 @@ async def create(request: Request) -> Response:
                 record = _with_default_mode(record, strong.STRONG)
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
-            record = _with_default_mode(record, request.server.settings.consistency)
-        elif strong.is_wanted(record := _with_default_mode(record, request.server.settings.consistency)):
-            holders = await find_holders(state, network, name, is_patient=True)
-        elif max(len(Topology.of_record(record).members), copies) > 1:
-            holders = await find_holders(state, network, name)
+        else:
+            holders = await _find_holders(request, record, max(len(Topology.of_record(record).members), copies))
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
     else:
@@ -198,6 +204,16 @@ async def create(request: Request) -> Response:
         },
         status=201,
     )
+
+
+async def _find_holders(request: Request, record: Record, copy_count: int) -> list[str]:
+    """Return the nodes that have kept files of a new database, if that matters. A log must not begin beside any."""
+    server = request.server
+    chosen = strong.with_default_setting(typed(record, Settings=OBJECT), server.settings.consistency)
+    is_strong = strong.is_wanted_with(chosen, copy_count)
+    if not is_strong and copy_count == 1:
+        return []
+    return await find_holders(server.state, server.sharding.network, record["DatabaseName"], is_patient=is_strong)
 
 
 def _with_default_mode(record: Record, mode: str) -> Record:
@@ -402,7 +418,8 @@ def _entry_of(request: Request, name: str) -> dict[str, Any]:
         "Disabled": bool(stored["Disabled"]),
         "IsEncrypted": state.records.is_encrypted(name),
         "LockMode": stored["LockMode"],
-        "Consistency": strong.STRONG if strong.is_strong(stored) else strong.EVENTUAL,
+        "Consistency": strong.mode_of(stored),
+        "HasFailover": None if (voters := state.records.voters(name)) is None else voters.has_failover,
         "IsConverting": strong.is_converting(stored),
         "NodesTopology": nodes_topology(request, Topology.of_record(stored)),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),

@@ -92,9 +92,11 @@ class Databases(OpenDatabases):
         etl_folders: Folders,
         unload_rules: UnloadRules | None,
         is_damaged: Callable[[str], bool],
+        default_consistency: str,
     ) -> None:
         """Without `unload_rules` all databases stay loaded. `is_damaged` gets the lower-case name of a database."""
         super().__init__(files, state, clock, tenants, etl_folders)
+        self.default_consistency = default_consistency
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
         self.removal = Removal(self, self._instances, state, clock, is_damaged)
@@ -164,9 +166,9 @@ class Databases(OpenDatabases):
 
         `holders` are the nodes that have said that they have kept files of the database.
         """
-        record = await self.checked(record)
+        record = strong.with_default_setting(await self.checked(record), self.default_consistency)
         name = record["DatabaseName"]
-        is_strong = strong.setting_of(record) == strong.STRONG
+        is_strong = strong.is_wanted_with(record, max(replication_factor, len(Topology.of_record(record).members)))
         if is_strong and self._shard_host is not None and not self._state.driver.is_alone:
             await self._state.driver.read_barrier()
             if not self._state.records.has(name):
@@ -176,10 +178,11 @@ class Databases(OpenDatabases):
                 record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
-            raft_index, stored_record = await self._state.records.create(record, replication_factor, holders, is_strong)
+            raft_index, stored_record = await self._state.records.create(record, replication_factor, holders)
             await self._create_here(stored_record)
         if not stored_record["Disabled"]:
             await self.made_elsewhere(name)
+            await self._wait_for_conversion(name)  # of one that has taken over kept files
         return CreatedDatabase(raft_index, stored_record["DatabaseName"], Topology.of_record(stored_record))
 
     async def checked(self, given: dict[str, Any]) -> dict[str, Any]:
@@ -393,6 +396,8 @@ class Databases(OpenDatabases):
 
         For a move, `source` is the node whose instance is removed once the new one is complete. The *mentor* is the
         member that fills the new instance: `asked_mentor`, or else the first of `mentors` that is still a member.
+
+        A second instance is only awaited until the database is strong. It may still be so when this returns.
         """
         self._refuse_restoring(name)
         state = self._state
@@ -401,9 +406,9 @@ class Databases(OpenDatabases):
             raise InvalidArgument(f"node '{node}' is not in the cluster, so it cannot hold the database")
 
         def added(group_topology: Topology) -> Topology:
-            holders = group_topology.instances
+            holders = (*group_topology.instances, *group_topology.awaited)
             free_nodes = [tag for tag in nodes if tag not in holders]
-            if not free_nodes:
+            if not free_nodes and node not in group_topology.awaited:
                 raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
             all_topologies = map(state.records.topology, state.records.names())
             chosen = node or database_topology.place(1, [], free_nodes, state.away(), all_topologies)[0]
@@ -413,13 +418,18 @@ class Databases(OpenDatabases):
             return database_topology.add(group_topology, chosen, mentor)
 
         before = state.records.instances(name)
+        awaited_before = state.records.topology(name).awaited
         if state.records.is_encrypted(name):
             planned = added(state.records.topology(name)).instances
             node = next(tag for tag in planned if tag not in before)
             survey = await self.keys.survey(sharding.plain_name(name))
             await self.keys.supply(sharding.plain_name(name), [node, *(tag for tag in before if tag in survey)], survey)
         await state.records.change_topology(name, added)
-        chosen = next((tag for tag in state.records.instances(name) if tag not in before), node or "")
+        after = state.records.topology(name)
+        new_tags = (tag for tag in (*after.instances, *after.awaited) if tag not in (*before, *awaited_before))
+        chosen = node or next(new_tags, "")
+        if after.awaited:
+            await self._wait_for_conversion(name)
         await self.made_elsewhere(name)
         return chosen
 
@@ -547,6 +557,16 @@ class Databases(OpenDatabases):
         deadline = loop.time() + limits.DATABASE_MADE_WAIT_MS / 1_000
         while self._instances.is_wanted(name) and self._state.files.is_unmade(name) and loop.time() < deadline:
             if any(self.look_up(to_lower(name))) or to_lower(name) in self.unloaded:
+                return
+            await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+
+    async def _wait_for_conversion(self, name: str) -> None:
+        """Wait, for a limited time, until a database has the consistency that it is to have, or meets an obstacle."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limits.DATABASE_MADE_WAIT_MS / 1_000
+        records = self._state.records
+        while records.has(name) and strong.is_converting_in_place(records.shared(name)) and loop.time() < deadline:
+            if self._state.away() and strong.conversion_of(records.shared(name)).waits_for:
                 return
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
 

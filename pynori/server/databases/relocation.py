@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from pynori import limits
 from pynori.cluster.model import database_topology as groups
-from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.model import keyvalue, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import SHARDED_DATABASE, ShardMap, State
@@ -64,7 +64,10 @@ def plan_spread(
     tags to zones. A new instance preferably goes to a zone that has none, and a move that only serves the balance never
     reduces the number of a database's zones.
     """
-    holders = {name: set(group.instances) - set(group.moves) for name, group in topologies.items()}
+    holders = {
+        name: {*group.instances, *group.awaited} - {*group.moves, *group.awaited.values()}
+        for name, group in topologies.items()
+    }
     load = Counter(tag for tags in holders.values() for tag in tags)
     moves: list[Move] = []
 
@@ -323,7 +326,7 @@ def _blocked_copies(state: ClusterState, moves: list[Move]) -> dict[str, str]:
     away = set(state.away())
     reasons = {}
     for name, group in _topologies(state).items():
-        if name not in moved and not group.promotables:
+        if name not in moved and not group.promotables and not group.awaited:
             continue
         if state.records.is_disabled(name):
             reasons[name] = "it is disabled"
@@ -331,6 +334,8 @@ def _blocked_copies(state: ClusterState, moves: list[Move]) -> dict[str, str]:
             reasons[name] = "its replication is paused"
         elif away.issuperset((*group.members, *group.rehabs)):
             reasons[name] = "no node that has it responds"
+        elif group.awaited and (obstacle := strong.conversion_of(state.records.shared(name)).waits_for):
+            reasons[name] = f"it must become strong first: {obstacle}"
     return reasons
 
 

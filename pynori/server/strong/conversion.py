@@ -1,4 +1,4 @@
-"""Drives the conversion of one database, until its record has the mode that its setting asks for.
+"""Drives the conversion of one database, until its record has the mode that it is to have.
 
 It keeps nothing that another node would need. A conversion to strong consistency that is interrupted lifts its fence,
 and starts again. One to eventual consistency repeats its steps. `server/DESIGN.md` has the reasons for each.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import reduce
 from typing import Any, Final
 
@@ -43,7 +43,11 @@ _LIVENESS_POLL_S: Final = 0.25
 class Conversion:
     """One conversion, on the leader of the cluster."""
 
-    def __init__(self, name: str, databases: Databases, state: ClusterState, network: Network) -> None:
+    def __init__(
+        self, name: str, databases: Databases, state: ClusterState, network: Network, comparisons: asyncio.Semaphore
+    ) -> None:
+        """`comparisons` limits how many databases hold their writes while their instances read all items."""
+        self._comparisons = comparisons
         self._name = name
         self._databases = databases
         self._state = state
@@ -74,6 +78,9 @@ class Conversion:
     async def _attempt(self) -> None:
         if self._record.get(RESTORING_ON):
             raise Unavailable("the database is being restored")
+        if self._has_default_of_eventual():
+            await self._state.records.update(self._name, self._choose_eventual)
+            return
         conversion = strong.conversion_of(self._record)
         self._id = conversion.id
         is_cancelled = strong.is_wanted(self._record) == strong.is_strong(self._record)
@@ -81,10 +88,21 @@ class Conversion:
             await self._end_sequence()
         elif conversion.stage is not Stage.PREPARING or is_cancelled:
             await self._set_stage(Stage.PREPARING)
+        elif self._record["Disabled"]:
+            raise Unavailable("the database is disabled")
         elif strong.is_strong(self._record):
             await self._prepare_end()
         else:
             await self._make_strong()
+
+    def _has_default_of_eventual(self) -> bool:
+        """Return whether this server's setting makes multi-master what would otherwise become strong."""
+        has_chosen = strong.setting_of(self._record) or strong.is_strong(self._record)
+        return not has_chosen and self._databases.default_consistency == strong.EVENTUAL
+
+    @staticmethod
+    def _choose_eventual(record: Record) -> None:
+        record.update(strong.with_default_setting(record, strong.EVENTUAL))
 
     async def _note_obstacle(self, reason: str) -> None:
         """Say what the conversion waits for, and lift its fence."""
@@ -149,6 +167,10 @@ class Conversion:
             await self._refuse_differences(spares_revisions=not self._has_lacked_majority)
         output: dict[str, OutputRows] = {}
         await self._find_output(output)  # Most of this scan need not hold up writes.
+        async with self._comparisons if len(self._group.instances) > 1 else nullcontext():
+            await self._compare_and_begin(output)
+
+    async def _compare_and_begin(self, output: dict[str, OutputRows]) -> None:
         await self._drain(is_fenced=False)
         self._id = await self._set_stage(Stage.FENCED)
         self._retry_s = min(self._retry_s * 2, _RETRY_S_MAX)
@@ -294,7 +316,7 @@ class Conversion:
         epoch, last_number = last
         complete = sorted(tag for tag, end in ends.items() if end == last)
         await self._propose("strong.end", epoch=epoch, last_number=last_number, complete=complete)
-        log.info("replication", f"database {self._name} is now eventually consistent", db=self._name)
+        log.info("replication", f"database {self._name} has given up its log", db=self._name)
 
 
 def _behind(progress: Mapping[str, Progress], goals: Mapping[str, Progress]) -> list[str]:

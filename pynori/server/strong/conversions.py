@@ -21,6 +21,7 @@ from pynori.server.strong.conversion import Conversion
 from pynori.sharding.shards import Network
 
 _LOOK_S: Final = 0.25  # at the leadership, while a database is being converted
+_COMPARISONS_MAX: Final = 2  # An upgrade converts all databases at once, and each comparison slows the others.
 
 
 class _Goal(NamedTuple):
@@ -39,6 +40,7 @@ class Conversions(Service):
         self._goals: dict[str, _Goal] = {}  # by lower-case name
         self._running: dict[_Goal, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
+        self._comparisons = asyncio.Semaphore(_COMPARISONS_MAX)
         self._tasks = Tasks()
         calls.register_for_node(steps.CALL, partial(steps.serve, databases, state))
         calls.register_for_node(former_instances.CALL, partial(former_instances.serve, databases, state))
@@ -72,5 +74,5 @@ class Conversions(Service):
                 self._running.pop(goal).cancel()
         for goal in goals:
             if goal not in self._running and self._state.records.has(goal.name):
-                conversion = Conversion(goal.name, self._databases, self._state, self._network)
+                conversion = Conversion(goal.name, self._databases, self._state, self._network, self._comparisons)
                 self._running[goal] = self._tasks.start(f"conversion of {goal.name}", conversion.run())

@@ -11,7 +11,7 @@ import msgspec
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori.cluster.model import strong
-from pynori.cluster.model.sharding import ShardMap, State
+from pynori.cluster.model.sharding import ShardMap, State, plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
@@ -82,6 +82,17 @@ def describe_local_members(databases: Databases) -> dict[str, dict[str, Any]]:
     return members
 
 
+def describe_missing_failover(state: ClusterState) -> list[str]:
+    """Return a sentence that names the strong databases with two voters, if there are any."""
+    records = state.records
+    names = {
+        plain_name(name)
+        for name in records.names()
+        if (voters := records.voters(name)) is not None and len(voters.tags) > 1 and not voters.has_failover
+    }
+    return [f"{', '.join(sorted(names))}: {strong.NO_FAILOVER}"] if names else []
+
+
 class ConsistencyStatus(Service):
     def __init__(
         self,
@@ -115,7 +126,7 @@ class ConsistencyStatus(Service):
         record = self._state.records.shared(name)
         group = self._state.records.topology(name)
         is_strong = strong.is_strong(record)
-        mode = strong.mode_of(record)
+        mode = strong.STRONG if is_strong else strong.EVENTUAL  # as instances report it
         instances = [Instance(tag, name, group.group_id) for tag in group.instances]
         reports, has_majority = await asyncio.gather(
             together(map(self._ask, instances)), self._has_majority(strong.sequence_of(record), voters)
@@ -127,14 +138,14 @@ class ConsistencyStatus(Service):
             position = report.position if report.consistency else reported_positions.get(tag)
             lag = None if position is None or not has_majority else max(0, last_number - position)
             state = report.state if report.consistency in (mode, None) else "Converting"
-            members.append({"NodeTag": tag, "State": state, "Position": position, "Lag": lag})
+            members.append({"NodeTag": tag, "Role": group.role(tag), "State": state, "Position": position, "Lag": lag})
         conversion = strong.conversion_of(record)
         witnesses = [] if voters is None else [tag for tag in voters.tags if tag not in group.instances]
         leaders = [report.leader for report in reports if report.leader]
         return {
             "Name": record["DatabaseName"],
-            "Consistency": mode,
-            "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
+            "Consistency": strong.mode_of(record),
+            "Wanted": strong.wanted_mode_of(record),
             "IsConverting": strong.is_converting(record) or any(member["State"] == "Converting" for member in members),
             "Stage": conversion.stage,
             "WaitsFor": conversion.waits_for or None,
@@ -142,7 +153,10 @@ class ConsistencyStatus(Service):
             "Witness": next(iter(witnesses), None),
             "Voters": None if voters is None else voters.tags,
             "Joining": None if voters is None else voters.joining,
+            "WantedVoters": sorted(strong.wanted_voter_tags(group, self._state.topology)) if is_strong else None,
             "HasMajority": has_majority if is_strong else None,
+            "HasFailover": None if voters is None else voters.has_failover,
+            "Awaited": sorted(group.awaited),
             "LastCommit": last_number if is_strong else None,
             "Members": members,
         }
@@ -154,13 +168,15 @@ class ConsistencyStatus(Service):
         is_fenced = any(shard.state is State.FENCED for shard in shard_map.shards)
         stage = strong.Stage.FENCED if is_fenced else strong.Stage.PREPARING
         return {
-            **dict.fromkeys(("WaitsFor", "Leader", "Witness", "Voters", "Joining", "LastCommit")),
+            **dict.fromkeys(("WaitsFor", "Leader", "Witness", "Voters", "Joining", "WantedVoters", "LastCommit")),
             "Name": shard_map.name,
             "Consistency": strong.mode_of(record),
-            "Wanted": strong.STRONG if strong.is_wanted(record) else strong.EVENTUAL,
+            "Wanted": strong.wanted_mode_of(record),
             "IsConverting": strong.is_converting(record) or shard_map.changes_consistency,
             "Stage": stage if shard_map.changes_consistency else None,
             "HasMajority": all(status["HasMajority"] for status in statuses) if shard_map.is_strong else None,
+            "HasFailover": all(status["HasFailover"] for status in statuses) if shard_map.is_strong else None,
+            "Awaited": [],
             "Members": [],
             "Shards": [
                 {"Number": shard.number, **status} for shard, status in zip(shard_map.shards, statuses, strict=True)

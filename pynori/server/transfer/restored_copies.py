@@ -7,36 +7,35 @@ import asyncio
 from pynori import limits
 from pynori.backup.cancellable_work import Check
 from pynori.backup.source import Origin
-from pynori.cluster.model import strong, topology
+from pynori.cluster.model import strong
 from pynori.errors import Unavailable
 from pynori.server.server import Server
 
 
-def wanted_copy_count(server: Server, asked_count: int | None, origin: Origin) -> int:
-    """Return the number of copies that was asked for, or that the original had, as far as the cluster has nodes.
+def wanted_copy_count(server: Server, name: str, asked_count: int | None, origin: Origin) -> int:
+    """Return the number of copies that was asked for, or else that of a new database, or the original's if larger.
 
-    The backup of a folder names no number, and gets that of a database which `pynori.open` creates.
+    Shards keep their number, since further copies of those that have no log would be multi-master.
     """
-    count = asked_count or origin.copy_count or len(origin.urls) or limits.NEW_DATABASE_COPIES
-    return max(1, min(count, len(topology.nodes(server.state.topology))))
+    cluster = server.state.topology
+    original_count = origin.copy_count or len(origin.urls)
+    least_count = strong.copy_count(None, cluster) if server.state.sharded.get(name) is None else 1
+    return strong.copy_count(asked_count or max(original_count, least_count), cluster)
 
 
 async def add_copies(server: Server, name: str, count: int, check: Check) -> None:
-    """Add instances until each group of a database has `count`, and wait until those on live nodes are members.
-
-    A database that is to be strong becomes so first, so that its copies never take writes independently.
-    """
+    """Add instances until each group of a database has `count`, and wait until those on live nodes are members."""
     state = server.state
-    while state.records.has(name) and strong.is_converting_in_place(state.records.shared(name)):
-        if state.away() and (reason := strong.conversion_of(state.records.shared(name)).waits_for):
-            raise Unavailable(f"it is not strong yet: {reason}")
-        check()
-        await asyncio.sleep(limits.BACKUP_POLL_MS / 1_000)
     shard_map = state.sharded.get(name)
     groups = [name] if shard_map is None else [shard.name for shard in shard_map.all_shards()]
     for group in groups:
         for _ in range(count - len(state.records.instances(group))):
             await server.databases.add_instance(group, None, None)
+    while state.records.has(name) and strong.is_converting_in_place(state.records.shared(name)):
+        if state.away() and (reason := strong.conversion_of(state.records.shared(name)).waits_for):
+            raise Unavailable(f"it gets its copies when it is strong, and that waits: {reason}")
+        check()
+        await asyncio.sleep(limits.BACKUP_POLL_MS / 1_000)
     for group in groups:
         while state.records.has(group) and set(state.records.topology(group).promotables) - set(state.away()):
             check()

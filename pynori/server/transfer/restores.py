@@ -110,7 +110,7 @@ class Restore:
 
     async def _add_copies(self, result: dict[str, Any]) -> dict[str, Any]:
         """Add the other copies, and return the result with their number. The database stays if that fails."""
-        count = wanted_copy_count(self._server, self._order.replication_factor, self._origin)
+        count = wanted_copy_count(self._server, self._name, self._order.replication_factor, self._origin)
         self._operation.progress = {"Message": f"Making {count} copies"}
         try:
             await add_copies(self._server, self._name, count, self._operation.check_killed)
@@ -138,6 +138,7 @@ class Restore:
         restoration.record |= self._asked_settings(restoration.record)
         if restoration.summary.parts:
             return await self._rebuild_shards(restoration)
+        restoration.record |= strong.with_default_setting(restoration.record, self._databases.default_consistency)
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
             await self._restore_cluster_data(restoration)
@@ -189,7 +190,10 @@ class Restore:
                         await import_dump(self._server, opened, self._operation, file, options, result)
                 folder, _, _ = self._order.backups.address_of(files[0].path).rpartition("/")
                 original_name = owner_of(folder)[0]
-                asked = self._asked_settings(self._state.records.shared(self._name))
+                imported = {"Settings": self._state.records.shared(self._name)["Settings"]}
+                asked = strong.with_default_setting(
+                    imported | self._asked_settings(imported), databases.default_consistency
+                )
                 await self._finish({OWN_ID_TAGS: True, **asked}, original_name, Origin())
             except BaseException:
                 await opened.close()

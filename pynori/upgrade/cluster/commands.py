@@ -17,7 +17,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS
 from pynori.letters import to_lower
-from pynori.upgrade.cluster import levels
+from pynori.upgrade.cluster import consistency, levels
 
 
 def stored_commands(protocol: int) -> Commands:
@@ -99,7 +99,9 @@ def _begin_resharding(view: View, fields: Fields, index: int) -> list[int]:
     """Begin a resharding. Below level 5, a database could be sharded while its consistency was being converted."""
     is_conversion = not view.groups(fields["database"])
     corrections = fields.get(CORRECTIONS, {})
-    if is_conversion and levels.level_of(view) < levels.OF_0_4:
+    if is_conversion:
+        if levels.level_of(view) >= levels.OF_0_4:
+            consistency.refuse_converting(view.record(fields["database"]))
         sharding.convert(view, view.record(fields["database"]), corrections, index)
     numbers = sharding.begin(view, fields, index)
     if is_conversion and corrections:
@@ -149,6 +151,7 @@ _OWN_COMMANDS: Final = (
     Command("once", 1, _once),
     Command("sharding.begin", 1, _begin_resharding),
     Command("shards.upgrade", 1, _allow_namespaces),
+    *consistency.COMMANDS,
 )
 
 _UNNUMBERED: Final[Commands] = {

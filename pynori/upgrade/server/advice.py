@@ -10,11 +10,12 @@ from typing import Any
 
 from pynori.cluster.commands import backups
 from pynori.cluster.consensus.store import Tables
-from pynori.cluster.model import records, sharding
+from pynori.cluster.model import records, sharding, strong
 from pynori.cluster.model.task_definitions import tasks_in_list
 from pynori.errors import PynoriError
 from pynori.etl.definitions import UNENCRYPTED
 from pynori.etl.targets.sql import SqlTarget
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.security.redaction import has_secrets
 from pynori.server.tasks.etl.kinds import EtlKind, OutgoingKind, etl_tasks
 
@@ -74,6 +75,13 @@ def advice_for_earlier_release(tables: Tables) -> Iterator[str]:
 
 def _advice_for_database(record: Record) -> Iterator[str]:
     database = record["DatabaseName"]
+    if len(records.instances(record)) > 1 and not strong.setting_of(record) and not strong.is_strong(record):
+        yield (
+            f"Database '{database}' has replicas and names no consistency, so it will become strong. That needs all "
+            "its nodes, waits until its conflicts are resolved, and holds its writes while the copies are compared. "
+            f"To keep it multi-master, run `{format_group_command('consistency', database, 'eventual')}` before the "
+            "upgrade, or start all nodes with `--consistency eventual`."
+        )
     if record.get("ExternalReplications") or record.get("SinkPullReplications") or record.get("HubPullReplications"):
         yield f"The replication of database '{database}' with other Pynori clusters pauses until those are upgraded."
     for task in tasks_in_list(record.get("ExternalReplications")):

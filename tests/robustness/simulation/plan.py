@@ -193,7 +193,7 @@ class Plan:
         if self.rule == "script":
             solver["ResolveByCollection"]["Docs"] = {"Script": UNION}
         return {
-            "DatabaseName": name, "ConflictSolverConfig": solver,
+            "DatabaseName": name, "ConflictSolverConfig": solver, "Settings": {"Replication.Consistency": "Eventual"},
             "Revisions": {"Default": {}} if "carry" in self.weights else None,
             "Expiration": {"DeleteFrequencyInSec": 1} if "lease" in self.weights else None,
             "Topology": {"DynamicNodesDistribution": self.is_dynamic},

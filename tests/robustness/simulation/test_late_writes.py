@@ -14,7 +14,11 @@ def cluster(tmp_path):
 
 
 def test_late_writes_end_and_keep_extensions_as_in_an_unsharded_database(cluster: Cluster) -> None:
-    record = {"DatabaseName": NAME, "Topology": {"Members": ["A", "B"]}}
+    record = {
+        "DatabaseName": NAME,
+        "Topology": {"Members": ["A", "B"]},
+        "Settings": {"Replication.Consistency": "Eventual"},
+    }
     cluster.run(cluster.leader.databases.create(record, 2))
     cluster.wait(1)
     db, late = SimulatedDb(cluster, 0), SimulatedDb(cluster, 1)

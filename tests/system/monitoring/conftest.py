@@ -46,7 +46,8 @@ def nodes(tmp_path_factory):
         wait_until(
             lambda: len(call(first, "GET", "/admin/shards")["Nodes"]) == 3, ignore=(RequestFailed, ServerNotReachable)
         )
-        call(first, "PUT", "/admin/databases?name=shop&replicationFactor=3", {"DatabaseName": "shop"})
+        multi_master = {"Settings": {"Replication.Consistency": "Eventual"}}  # Only that has metrics of links.
+        call(first, "PUT", "/admin/databases?name=shop&replicationFactor=3", multi_master)
         call(first, "PUT", "/databases/shop/docs?id=users/1", {"Pin": SECRET, "@metadata": {"@collection": "Users"}})
         call(first, "POST", "/databases/shop/queries", {"Query": f"from Users where Pin = '{SECRET}'"})
         with pynori.kv.connect(first.address) as keys:

@@ -287,6 +287,6 @@ def test_an_encrypted_survivor_fences_out_a_secured_node(tmp_path: Path) -> None
         pynori cluster reform a --yes --master-key-file master.key
         serve {one} a; serve {two} b
         until pynori cluster status --url {two} | grep Passive; do :; done
-        pynori database list | grep 'online *members: A$'
+        until pynori database list | grep 'online *members: A; strong$'; do :; done  # It begins a new sequence first.
     """
     perform(commands, one, tmp_path)

@@ -211,8 +211,8 @@ class Scenario:
         return self.ask(node, "GET", f"/databases/{db}/attachments?id={quote(id)}&name=note")
 
     def create(self, node: int, db: str, factor: int = 1, members: list[str] | None = None) -> Any:
-        """Create a database with a replication factor, or on named nodes."""
-        record: dict[str, Any] = {"DatabaseName": db}
+        """Create a multi-master database with a replication factor, or on named nodes."""
+        record: dict[str, Any] = {"DatabaseName": db, "Settings": {"Replication.Consistency": "Eventual"}}
         if members:
             record["Topology"] = {"Members": members}
         return self.ask(node, "PUT", f"/admin/databases?name={db}&replicationFactor={factor}", record)

@@ -8,7 +8,7 @@ import { useSteady } from "../../parts/steady";
 import { type Database, POLL_MS, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 
-type Mode = "Strong" | "Eventual";
+type Mode = "Strong" | "Eventual" | "Single";
 
 interface Status {
   Consistency: Mode;
@@ -29,10 +29,11 @@ const PATH = "admin/databases/consistency";
 const MEANINGS: Record<Mode, string> = {
   Strong: "The copies act as one server while a majority is up, and refuse requests otherwise.",
   Eventual: "Every copy takes writes, even when it is cut off. Reads may be stale, and writes may conflict.",
+  Single: "One copy needs no log. The database becomes strong before it gets a second one.",
 };
 
 function Convert({ database, status }: { database: string; status: Status }) {
-  const mode = status.Wanted === "Strong" ? "Eventual" : "Strong";
+  const mode = status.Wanted === "Eventual" ? "Strong" : "Eventual";
   const cancels = mode === status.Consistency;
   return (
     <Action<{ WasWanted: boolean }>
@@ -90,7 +91,7 @@ export function Consistency({ group, status }: { group: Database; status: Status
   return (
     <section class="box" aria-labelledby="consistency">
       <div class="bar">
-        <h2 id="consistency">{status.Consistency} consistency</h2>
+        <h2 id="consistency">{status.Consistency === "Single" ? "One copy" : `${status.Consistency} consistency`}</h2>
         <span class="grow">{status.Leader && `Node ${status.Leader} leads.`}</span>
         {!group.Name.includes("$") && <Convert database={group.Name} status={status} />}
       </div>

@@ -18,6 +18,9 @@ import { memberTag } from "../../session";
 
 const DATABASES_OFFERED = 16;
 
+/** Of a new database, as far as the cluster has nodes. */
+const DEFAULT_COPIES = 3;
+
 /** The files that wait for the import page. */
 export const droppedFiles = signal<File[]>([]);
 
@@ -47,7 +50,7 @@ function unused(name: string, taken: string[]): string {
 }
 
 /** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes, and must be as many as its copies. */
-function creation({ name, copies = "1", shards = "", consistency, ...rest }: Values): Call {
+function creation({ name, copies, shards = "", consistency, ...rest }: Values): Call {
   const Members = Object.keys(rest)
     .filter((field) => field.startsWith("node ") && rest[field])
     .map((field) => field.slice(5));
@@ -66,11 +69,14 @@ function creation({ name, copies = "1", shards = "", consistency, ...rest }: Val
 }
 
 /**
- * Builds the request that creates a database on this node, where the page goes on to fill it. A node outside a cluster
- * has no tag yet, and then none is named.
+ * Builds the request that creates a database with a copy on this node, where the page goes on to fill it. A node outside
+ * a cluster has no tag yet, and then none is named.
  */
-const creationHere = ({ name }: Values) =>
-  creation({ name, [`node ${memberTag.value}`]: memberTag.value ? "true" : "" });
+const creationHere = ({ name }: Values): Call => ({
+  method: "PUT",
+  path: pathOf("admin/databases", { name: name.trim(), replicationFactor: DEFAULT_COPIES }),
+  body: { DatabaseName: name.trim(), Topology: memberTag.value ? { Members: [memberTag.value] } : undefined },
+});
 
 export function CreateDatabase() {
   const topology = useAnswer<{ Topology: { AllNodes: Record<string, string> } }>({ path: "cluster/topology" }).value;
@@ -82,17 +88,16 @@ export function CreateDatabase() {
           {
             name: "copies",
             label: "Replication factor",
-            value: `${Math.min(3, nodes.length)}`,
+            value: `${Math.min(DEFAULT_COPIES, nodes.length)}`,
             options: nodes.map((_, index) => `${index + 1}`),
             hint: "So many nodes keep the database. The cluster chooses them, unless you do below.",
           },
           {
             name: "consistency",
             label: "Consistency",
-            value: "Strong",
-            options: ["Strong", "Eventual"],
+            options: [["", "Default"], "Strong", "Eventual"],
             hint:
-              "Strong replicas act as one server, and survive the loss of a node if the cluster has three. " +
+              "Replicas are strong by default. They act as one server, and survive the loss of a node if there are three. " +
               "Eventual ones always take writes, which may conflict.",
           },
           {

@@ -1,0 +1,253 @@
+"""A database that names no consistency has no log while it has one copy, and is strong from its second copy on."""
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from random import Random
+
+import pytest
+from click.testing import CliRunner
+from ravendb import DocumentStore
+from ravendb.exceptions.raven_exceptions import ConcurrencyException
+
+import pynori
+from pynori.cli.main import Verbs
+from pynori.cluster.model import strong
+from pynori.cluster.model.records import instances
+from pynori.drill.append_history import Outcome
+from pynori.drill.strong_clients import UNIQUE_RULE, Response, StrongClients, apply_transfer
+from pynori.errors import ConcurrencyError
+from tests.cluster import cluster_of_nodes
+from tests.sharding.databases import EVENTUAL, Db, put, running_cluster
+from tests.waiting import until, wait_until
+
+ROUNDS = 40  # of each client in the history
+
+
+def run(*words):
+    result = CliRunner().invoke(Verbs(), list(map(str, words)))
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def status_of(database):
+    return database.server.ask("GET", "/admin/databases/consistency", name=database.name)
+
+
+def record_of(database):
+    return database.server.ask("GET", "/admin/databases", name=database.name)
+
+
+def wait_for_members(database, count):
+    wait_until(lambda: len(record_of(database)["Topology"]["Members"]) == count)
+
+
+@pytest.fixture
+def unmade(cluster, request):
+    """A name that no database has yet."""
+    database = Db(cluster.nodes[0].url, f"default{abs(hash(request.node.name))}")
+    yield database
+    database.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [database.name], "HardDelete": True})
+
+
+@pytest.mark.parametrize("way", ["http", "create", "open", "import", "copy", "restore", "restore of one copy"])
+def test_a_database_gets_three_strong_copies_however_it_is_made(cluster, unmade, tmp_path, way):
+    address = f"{unmade.url}/{unmade.name}"
+    with pynori.open(tmp_path / "folder") as folder:
+        folder.collection("Things").put({"n": 1})
+    if way == "http":
+        unmade.server.ask("PUT", "/admin/databases", {}, name=unmade.name)
+    elif way == "create":
+        assert "it is strong" in run("database", "create", unmade.name, "--url", unmade.url)
+    elif way == "open":
+        pynori.open(address).close()
+    elif way == "import":
+        (tmp_path / "things.jsonl").write_text('{"@metadata": {"@collection": "Things", "@id": "things/1"}}\n')
+        run("import", tmp_path / "things.jsonl", "--url", unmade.url, "--database", unmade.name, "--create")
+    elif way == "copy":
+        run("copy", tmp_path / "folder", address)
+    elif way == "restore":
+        run("backup", tmp_path / "folder", tmp_path / "backups")
+        run("restore", tmp_path / "backups", address)
+    else:
+        with cluster.database() as original:
+            run("backup", f"{original.url}/{original.name}", tmp_path / "backups")
+        run("restore", tmp_path / "backups", address)
+    status = status_of(unmade)
+    assert (status["Consistency"], len(status["Members"]), status["HasFailover"]) == ("Strong", 3, True)
+    assert not strong.setting_of(record_of(unmade))
+
+
+@pytest.mark.parametrize("way", ["add-node", "modify", "spread"])
+def test_the_log_comes_before_the_second_copy_and_goes_after_it(cluster, way):
+    with cluster.database() as database:
+        database.store({"things/1": {"n": 1}})
+        assert status_of(database)["Consistency"] == "Single"
+        if way == "add-node":
+            assert "it is strong" in run("database", "add-node", database.name, "B", "--url", database.url)
+        elif way == "modify":
+            database.server.ask("POST", "/admin/databases/topology/modify", {"Members": ["A", "B"]}, name=database.name)
+        else:
+            run("database", "set-replication-factor", database.name, 2, "--url", database.url)
+            run("cluster", "spread", "--url", database.url)
+
+        def has_two_members():
+            record = record_of(database)
+            assert strong.is_strong(record) or instances(record) == ["A"]
+            return len(record["Topology"]["Members"]) == 2 and not record["Topology"]["Rehabs"]
+
+        wait_until(has_two_members)
+        database.store({"things/2": {"n": 2}})
+        run("database", "remove-node", database.name, "A", "--url", database.url)
+        wait_until(lambda: status_of(database)["Consistency"] == "Single" and not status_of(database)["IsConverting"])
+        (tag,) = record_of(database)["Topology"]["Members"]
+        remaining = database.through(cluster.nodes[cluster.tags.index(tag)])
+        remaining.save(put("things/3", {"n": 3}))
+        assert [remaining.load(f"things/{n}")["n"] for n in (1, 2, 3)] == [1, 2, 3]
+
+
+def test_a_conversion_that_cannot_begin_delays_the_copies(cluster):
+    with cluster.database() as database:
+        database.store({"things/1": {"n": 1}})
+        database.server.ask("POST", "/admin/databases/disable", {"DatabaseNames": [database.name]})
+        modify = partial(database.server.ask, "POST", "/admin/databases/topology/modify", name=database.name)
+        modify({"Members": ["A", "B", "C"]})
+        wait_until(lambda: status_of(database)["WaitsFor"] == "the database is disabled")
+        assert "it is then copied to B, C" in run("database", "consistency", database.name, "--url", database.url)
+        assert [member["NodeTag"] for member in status_of(database)["Members"]] == ["A"]
+
+        modify({"ReplicationFactor": 1})
+        wait_until(lambda: not status_of(database)["IsConverting"])
+        assert status_of(database)["Awaited"] == []
+
+        modify({"Members": ["A", "B", "C"]})
+        database.server.ask("POST", "/admin/databases/enable", {"DatabaseNames": [database.name]})
+        wait_for_members(database, 3)
+        assert status_of(database)["Consistency"] == "Strong"
+        assert database.through(cluster.nodes[2]).load("things/1")["n"] == 1
+
+
+def test_the_choice_of_multi_master_releases_awaited_copies_and_survives_a_record_without_it(cluster):
+    with cluster.database(Disabled=True) as database:
+        database.server.ask("POST", "/admin/databases/topology/modify", {"Members": ["A", "B"]}, name=database.name)
+        database.server.ask("POST", "/admin/databases/consistency", name=database.name, mode="eventual")
+        database.server.ask("POST", "/admin/databases/enable", {"DatabaseNames": [database.name]})
+        wait_for_members(database, 2)
+        database.ask("PUT", "/admin/configuration/settings", {})
+        sent_back = {**record_of(database), "Settings": {}}
+        reply = database.server.send("PUT", "/admin/databases", sent_back, {"ETag": str(sent_back["Etag"])})
+        assert reply.status == 201
+        assert record_of(database)["Settings"] == EVENTUAL
+        assert (status_of(database)["Consistency"], status_of(database)["Wanted"]) == ("Eventual", "Eventual")
+
+
+def test_two_voters_say_that_there_is_no_failover_and_one_copy_is_not_harmed(tmp_path):
+    with running_cluster(tmp_path, 2, "--consistency", "strong") as cluster:
+        first, second = cluster.nodes
+        lone = cluster.create()
+        lone.store({"things/1": {"n": 1}})
+        assert "notes" not in lone.server.ask("GET", "/health")
+        assert "no failover yet" in run("database", "create", "Pair", "--url", first.url)
+        assert "no failover yet" in run("database", "add-node", cluster.create().name, "--url", first.url)
+        assert "no failover yet" in run("database", "consistency", "Pair", "--url", first.url)
+        (note,) = lone.server.ask("GET", "/health")["notes"]
+        assert "Pair" in note and "no failover yet" in note
+
+        second.kill()
+        first.kill()
+        first.start()
+        wait_until(lambda: lone.send("GET", "/docs", id="things/1").status == 200)
+        lone.store({"things/2": {"n": 2}})
+        second.start()
+
+
+@pytest.mark.parametrize("server_mode", ["Strong", "Eventual"])
+def test_replicas_that_never_chose_follow_the_server_and_their_conflicts_lose_nothing(tmp_path, server_mode):
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        record = {"DatabaseName": "db", "Settings": EVENTUAL, "Topology": {"Members": ["A", "B"]}}
+        await a.server.databases.create(record, 2)
+        databases = [Db(node.server.url, "db") for node in (a, b)]
+        await asyncio.to_thread(make_conflict, databases)
+        stored = a.state.records.get("db")
+        fields = {"name": "db", "record": {**stored, "Settings": {}}, "expected_index": stored["Etag"]}
+        await a.state.driver.propose("database.update", fields)  # as a release without the rule has left it
+        if server_mode == "Eventual":
+            await until(lambda: a.state.records.get("db")["Settings"] == EVENTUAL)
+            assert not strong.is_strong(a.state.records.get("db"))
+            return
+        await until(lambda: any("in conflict" in problem.text for problem in b.server.problems() if is_ours(problem)))
+        await asyncio.to_thread(resolve_conflict, databases)
+        await until(lambda: strong.is_strong(a.state.records.get("db")))
+
+    def is_ours(problem):
+        return problem.kind == "conversion"
+
+    def make_conflict(databases):
+        databases[0].ask("POST", "/admin/replication/pause")
+        wait_until(lambda: record_of(databases[1])["Topology"].get("PausedReplication"))
+        for number, database in enumerate(databases):
+            database.save(put("things/1", {"n": number}))
+        databases[0].ask("POST", "/admin/replication/pause", value="false")
+        wait_until(lambda: all(database.send("GET", "/docs", id="things/1").status == 409 for database in databases))
+
+    def resolve_conflict(databases):
+        versions = databases[0].ask("GET", "/replication/conflicts", docId="things/1")["Results"]
+        assert sorted(version["Doc"]["n"] for version in versions) == [0, 1]
+        databases[0].save(put("things/1", {"n": 2}))
+
+    cluster_of_nodes.run(tmp_path, steps, consistency=server_mode)
+
+
+def test_the_checker_passes_with_three_kinds_of_clients_on_the_same_keys(cluster, unmade):
+    unmade.server.ask("PUT", "/admin/databases", {}, name=unmade.name)
+    unmade.ask("PUT", "/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
+    clients = StrongClients("", time.monotonic)
+    copies = [unmade.through(node) for node in cluster.nodes]
+
+    def use_http(random):
+        for _ in range(ROUNDS):
+            act = random.choice(list(clients.acts.values()))(random)
+            with contextlib.suppress(StopIteration):
+                request = next(act)
+                while True:
+                    reply = random.choice(copies).send(*request)
+                    request = act.send(Response(reply.status, reply.json))
+
+    def transfer(kind, random, load, save, refusal):
+        transaction = clients.begin(kind)
+        accounts = {id: load(id) for id in random.sample(clients.accounts(), 2)}
+        if None in accounts.values():  # The clients of HTTP create them.
+            return clients.end(transaction, Outcome.FAILED)
+        for id, changed in apply_transfer(transaction, accounts).items():
+            accounts[id].update(changed)
+        try:
+            save()
+        except refusal:
+            return clients.end(transaction, Outcome.FAILED)
+        return clients.end(transaction, Outcome.COMMITTED)
+
+    def use_pynori(random):
+        with pynori.open(f"{random.choice(copies).url}/{unmade.name}") as database:
+            for _ in range(ROUNDS):
+                session = database.session()
+                transfer("pynori", random, partial(session.get, "Accounts"), session.save, ConcurrencyError)
+
+    def use_ravendb(random):
+        with DocumentStore([copy.url for copy in copies], unmade.name) as store:
+            store.conventions.use_optimistic_concurrency = True
+            store.initialize()
+            for _ in range(ROUNDS):
+                with store.open_session() as session:
+                    load = partial(session.load, object_type=dict)
+                    transfer("ravendb", random, load, session.save_changes, ConcurrencyException)
+
+    with ThreadPoolExecutor(6) as pool:
+        uses = 2 * [use_http, use_pynori, use_ravendb]
+        for work in [pool.submit(use, Random(seed)) for seed, use in enumerate(uses)]:
+            work.result()
+    assert clients.problems() == []
+    committed = {done.kind for done in clients.history if done.outcome is Outcome.COMMITTED}
+    assert committed >= {"pynori", "ravendb", "put transfer", "patch transfer"}
