@@ -32,6 +32,7 @@ from pynori.cdc.mapping import (
 )
 from pynori.cdc.state import State
 from pynori.cdc.workspace import Draft, Workspace
+from pynori.documents.marks import bind_mark
 from pynori.documents.view import can_be_stored
 from pynori.text.filters import lower
 
@@ -117,11 +118,11 @@ class Assembly:
             return draft, f"a document of the collection '{collection}' has its id"
         if not root.is_caseless and draft.id[len(root.collection) :] != id[len(root.collection) :]:
             return draft, f"the document '{draft.id}' of another row has its id, since ids are case-insensitive"
-        if root.owns(draft.body):
+        if root.owns(id, draft.body):
             return draft, ""
         may_replace = root.definition.is_replacing and (is_load or root.definition.has_documents)
-        if lower(id) in self._foreign_ids or (mark_of(draft.body) is not None and not may_replace):
-            return draft, _why_foreign(draft.body)
+        if lower(id) in self._foreign_ids or (mark_of(id, draft.body) is not None and not may_replace):
+            return draft, _why_foreign(id, draft.body)
         return draft, ""
 
     def _put_root(self, change: Change, keys: Keys) -> None:
@@ -131,13 +132,13 @@ class Assembly:
         if obstacle:
             raise (IdTaken if obstacle in (FOREIGN, OF_OTHER_SINK) else RowFailed)(obstacle)
         old = draft.body
-        if old is not None and not table.owns(old) and not _may_take_over(change):
-            raise IdTaken(_why_foreign(old))
+        if old is not None and not table.owns(draft.id, old) and not _may_take_over(change):
+            raise IdTaken(_why_foreign(draft.id, old))
         old_json = encode(old if table.definition.patch else None)
         values = self._complete_values(change, keys, is_new=old is None)
         if old is None:
             draft.body = self._new_item(draft, table, keys, values)
-            draft.body["@metadata"] = table.new_metadata()
+            draft.body["@metadata"] = table.new_metadata(draft.id)
             may_lack_items = bool(table.children) and not change.is_new and not change.is_load
             if may_lack_items and not any(member.source.has_row_security for member in table.walk()):
                 self.to_refresh.add((table, keys[0]))
@@ -148,7 +149,7 @@ class Assembly:
                 if table.has_embedded_scripts:
                     _start_over(draft, old, table)
             old.update(table.fields(values))
-            old["@metadata"][MARK] = table.definition.mark
+            old["@metadata"][MARK] = bind_mark(table.definition.mark, draft.id)
         if change.census is not None and draft.body is not None:
             self._remove_items_without_rows(draft, draft.body, table, keys, _by_identity(change.census))
         elif change.is_load and old is not None and table.children and not table.has_embedded_scripts:
@@ -168,7 +169,7 @@ class Assembly:
                 draft.deleted = {"@metadata": {"@collection": table.collection}}
                 draft.is_changed = True
             return
-        if change.position is None and not change.is_confirmed and not table.owns(draft.body):
+        if change.position is None and not change.is_confirmed and not table.owns(draft.id, draft.body):
             return  # No row was deleted. The application's own documents lack a row too.
         if _may_be_relocation(change) and _has_additions(table, draft.body):
             return  # the document is read again, and deleted if the source has no row for it
@@ -546,8 +547,8 @@ def attachment_prefix(table: MappedTable, keys: Keys) -> str:
     return "".join(f"{document_id(member.name, key)}/" for member, key in zip(table.chain[1:], keys[1:], strict=True))
 
 
-def _why_foreign(body: Body) -> str:
-    return FOREIGN if mark_of(body) is None else OF_OTHER_SINK
+def _why_foreign(id: str, body: Body) -> str:
+    return FOREIGN if mark_of(id, body) is None else OF_OTHER_SINK
 
 
 def _may_take_over(change: Change) -> bool:

@@ -296,7 +296,7 @@ class Loader:
         failed = {to_lower(id) for id in self._writer.failures}
         failed.update(to_lower(document_id(*document)) for document in self._writer.postponed)
         for page in documents(self._writer.holdings, f"{root.collection}/", mark):
-            own = ((id, body) for id, body in page if root.owns(body) and to_lower(id) not in failed)
+            own = ((id, body) for id, body in page if root.owns(id, body) and to_lower(id) not in failed)
             keys = (key_of_document(root, id, body) for id, body in own)
             yield [key for key in keys if key]
 

@@ -22,6 +22,7 @@ import msgspec
 from pynori.cdc.catalog import SourceTable, read_tables, suggested_type
 from pynori.cdc.definition import Column, Table
 from pynori.cdc.keys import Cast, KeyType, cast_between
+from pynori.documents.marks import bind_mark, read_mark
 from pynori.errors import OperationFailed
 from pynori.letters import to_lower
 from pynori.sql.connections import quote_name
@@ -246,13 +247,13 @@ class MappedTable:
 
     # ---- from what is stored
 
-    def new_metadata(self) -> Body:
+    def new_metadata(self, id: str) -> Body:
         """Return the metadata of a new document of this root table."""
-        return {"@collection": self.collection, MARK: self.definition.mark}
+        return {"@collection": self.collection, MARK: bind_mark(self.definition.mark, id)}
 
-    def owns(self, body: Body) -> bool:
+    def owns(self, id: str, body: Body) -> bool:
         """Return whether this root table may delete a document without being told of its row's deletion."""
-        mark = mark_of(body)
+        mark = mark_of(id, body)
         return self.definition.owns_unmarked if mark is None else mark == self.definition.mark
 
     def key_of(self, item: Body, ancestor_keys: Keys = ()) -> Key:
@@ -447,10 +448,9 @@ def document_id(collection: str, key: Key) -> str:
     return "/".join([collection, *[part.replace("\\", "\\\\").replace("/", "\\/") for part in key]])
 
 
-def mark_of(body: Body) -> str | None:
+def mark_of(id: str, body: Body) -> str | None:
     """Return the mark of the CDC sink that has made a document from a row, or None if it has none."""
-    mark = (body.get("@metadata") or {}).get(MARK)
-    return mark if isinstance(mark, str) else None
+    return read_mark((body.get("@metadata") or {}).get(MARK), id)
 
 
 def sql_names(columns: Sequence[str]) -> str:

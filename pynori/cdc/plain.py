@@ -48,11 +48,11 @@ def new_documents(root: MappedTable, piece: Piece) -> Batch | None:
     if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
         return None
     with suppress(RowFailed, EngineError):
-        rest = {child.name: child.empty() for child in root.children} | {"@metadata": root.new_metadata()}
+        rest = {child.name: child.empty() for child in root.children}
         batch = Batch()
         put = batch.put
         for id, body in zip(ids, _objects(root, cells, rest), strict=True):
-            put(id or "", body, "")
+            put(id or "", b'%b,"@metadata":%b}' % (body[:-1], encode(root.new_metadata(id or ""))), "")
         return batch
     return None
 
@@ -86,7 +86,7 @@ def with_items(database: Database, table: MappedTable, items: Items) -> Batch | 
                 return None
             json = stored.json
             members = _decode_members(json)
-            if not table.root.owns({"@metadata": decode(members["@metadata"])}):
+            if not table.root.owns(id, {"@metadata": decode(members["@metadata"])}):
                 return None
             added = b"[%b]" % b",".join(new_items_json)
             size_bytes += len(json)

@@ -38,13 +38,13 @@ def documents(holdings: Holdings, prefix: str, until: Mark | None = None) -> Ite
 def find_foreign(holdings: Holdings, collection: str, marks: Container[str | None]) -> str | None:
     """Return the id of a document that could be in the way of a row, and has none of these marks."""
     pages = documents(holdings, f"{collection}/")
-    return next((id for page in pages for id, body in page if mark_of(body) not in marks), None)
+    return next((id for page in pages for id, body in page if mark_of(id, body) not in marks), None)
 
 
 def find_occupied(holdings: Holdings, table: MappedTable, columns: Sequence[Column]) -> tuple[str, Column] | None:
     """Return the id of a document that has a value where one of a table's columns would go, and that column."""
     for id, body in itertools.chain.from_iterable(documents(holdings, f"{table.collection}/")):
-        if mark_of(body) not in (None, table.root.definition.mark):
+        if mark_of(id, body) not in (None, table.root.definition.mark):
             continue
         attachments = {lower(attachment["Name"]) for attachment in body["@metadata"].get("@attachments", ())}
         for (keys, item), column in itertools.product(_rows(table, id, body), columns):
@@ -59,7 +59,7 @@ def find_occupied(holdings: Holdings, table: MappedTable, columns: Sequence[Colu
 def find_addition(holdings: Holdings, root: MappedTable, names: dict[MappedTable, set[str]]) -> tuple[str, str] | None:
     """Return the id of a document of the task and a property in it that is not among the `names` of its table."""
     for id, body in itertools.chain.from_iterable(documents(holdings, f"{root.collection}/")):
-        if mark_of(body) not in (None, root.definition.mark):
+        if mark_of(id, body) not in (None, root.definition.mark):
             continue
         for table in root.walk():
             for _, item in _rows(table, id, body):
@@ -114,7 +114,7 @@ def truncate(writer: Writer, root: MappedTable, oids: set[int], has_row: Callabl
         for page in itertools.chain.from_iterable(documents(writer.holdings, prefix) for prefix in prefixes):
             places: list[Keys] = []
             for id, body in page:
-                unmarked_key = None if root.owns(body) else key_of_document(root, id, body)
+                unmarked_key = None if root.owns(id, body) else key_of_document(root, id, body)
                 if unmarked_key and table is root:
                     kept_id = id
                 elif not unmarked_key or has_row(root, unmarked_key):
@@ -161,7 +161,7 @@ def refresh_conflicts(
                 elif _is_in_collection_of(root, body) and (
                     key := key_of_document(root, body["@metadata"].get("@id", id), body)
                 ):
-                    is_own = (root not in shared and root.owns(body)) or has_row(root, key)
+                    is_own = (root not in shared and root.owns(id, body)) or has_row(root, key)
                     if is_own:
                         writer.schedule_refresh(root, key)
         if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):

@@ -109,6 +109,18 @@ def test_a_reload_and_a_reset_delete_only_the_tasks_documents(target):
     has_ids(target)
 
 
+def test_a_reload_keeps_the_clone_of_a_captured_document(target):
+    target.sql("create table t (id int primary key, n numeric(10, 4)); insert into t values (1, 1.25), (2, 2)")
+    target.define(root("t", "id n"))
+    has_ids(target, "1", "2")
+    (captured,) = target.ask("GET", "~/docs?id=T/2")["Results"]
+    metadata = {name: captured["@metadata"][name] for name in ("@collection", "Cdc-Table")}
+    target.ask("PUT", "~/docs?id=T/900", {"id": 900, "@metadata": metadata})
+    with target.disabled():
+        target.sql("delete from t where id = 2; alter table t alter n type numeric(24, 1)")
+    target.holds("T/", {"1": {"id": 1, "n": Decimal("1.3")}, "900": {"id": 900}})
+
+
 def test_a_new_row_does_not_take_a_document_of_the_application(target):
     target.sql("create table t (id int primary key, n int)")
     target.define(root("t", "id n"))

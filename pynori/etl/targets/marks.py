@@ -8,13 +8,13 @@ target is *foreign* if it lacks that mark, unless the task may replace the data 
 from __future__ import annotations
 
 import re
-import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
+from pynori.documents.marks import bind_mark
 from pynori.etl.ownership import MARK, may_replace
 from pynori.etl.source import Change
 from pynori.etl.targets.base import Blocked, Refused, Setting
@@ -48,8 +48,8 @@ class Marks:
         self.are_used = self._owned is not None
 
     def of(self, id: str) -> str:
-        """Return the mark for an id. It depends on the id, so that it does not hold for a clone of a document."""
-        return f"{self._task_mark}-{zlib.crc32(lower(id).encode(errors='replace')):08x}"
+        """Return the mark for an id."""
+        return bind_mark(str(self._task_mark), id)
 
     def is_foreign(self, head: Head) -> bool:
         return head.mark != self.of(head.id) and not may_replace(self._owned, head.collection)
