@@ -87,7 +87,7 @@ class OpenFolder:
         definitions, threads = self._definitions, IndexThreads(self._thread.pool)
         indexes = Indexes(self.database, definitions, definitions.index_directory, threads, SystemClock())
         self._opened.push_async_callback(indexes.close)
-        await indexes.open()
+        await indexes.open(begins_run=True)
         return indexes
 
     def on_loop(self, work: Callable[[], Awaitable[Result]]) -> Result:

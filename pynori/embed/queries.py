@@ -96,7 +96,7 @@ class EmbeddedQueries(Part):
         self._history = HistoryFile(database.directory, database.options.key)
         self.indexes.paged.update(self._history.at_open.paged_indexes)
         try:
-            await self.indexes.open()
+            await self.indexes.open(begins_run=True)
         except BaseException:
             await self.indexes.close()
             raise

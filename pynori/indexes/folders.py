@@ -50,6 +50,7 @@ class Owner(msgspec.Struct):
     definition: dict[str, Any]
     created: str
     format: int = FORMAT
+    run: int = 0  # the last one in which the index was open; see `runs.py`
 
 
 class IndexFolders:
@@ -62,9 +63,9 @@ class IndexFolders:
         self._directory = directory
         self._database_id = database_id
 
-    def make(self, name: str, content: dict[str, Any], created: str) -> tuple[IndexStore, Path | None]:
+    def make(self, name: str, content: dict[str, Any], created: str, run: int = 0) -> tuple[IndexStore, Path | None]:
         """A new, empty environment for an index, and its path."""
-        owner = Owner(self._database_id, name, content, created)
+        owner = Owner(self._database_id, name, content, created, run=run)
         if self._directory is None:
             store = IndexStore.create(None)
             _write_owner(store, owner)
@@ -113,6 +114,10 @@ class IndexFolders:
     def adopt(self, store: IndexStore, owner: Owner) -> None:
         """Make this database the owner of an index that belonged to the database from which it was restored."""
         _write_owner(store, msgspec.structs.replace(owner, database_id=self._database_id))
+
+    def join_run(self, store: IndexStore, owner: Owner, run: int) -> None:
+        """Record that an index is open in a run. Raises: EngineError."""
+        _write_owner(store, msgspec.structs.replace(owner, run=run))
 
     def entries(self) -> Iterator[Path]:
         """Yield the folders that are named as those of indexes. Any other is a user's, and is left alone."""

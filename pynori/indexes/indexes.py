@@ -487,13 +487,13 @@ class Indexes:
 
     # ------------------------------------------------------------ opening and closing
 
-    async def open(self) -> None:
-        """Open the indexes that the record names, make missing ones, and begin to index."""
+    async def open(self, begins_run: bool = False) -> None:
+        """Open the indexes that the record names, make missing ones, and begin to index. `runs.py` explains runs."""
         async with self._turn:
             wanted = self._record.wanted()
             for definition in wanted.values():
                 self._record.settings_of(definition)  # Fail on an invalid record before any files are open.
-            await self._reconcile(await self._opener.existing(wanted))
+            await self._reconcile(await self._opener.existing(wanted, begins_run))
         self._database.listen(self._committed)
         self._housekeeper.start(f"housekeeping of indexes of {self._database.name}", self._housekeeping())
 

@@ -24,6 +24,7 @@ from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexProgress
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.indexes.references import References
+from pynori.indexes.runs import begin_run, knows_run, present_run
 from pynori.indexes.tables import Definition, UnreadableDefinition
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
@@ -81,10 +82,20 @@ class IndexOpener:
         self._folders = kind(directory, database.id, database.options.key)
         self._clock = clock
 
-    async def existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:
+    async def existing(self, wanted: Mapping[str, Definition], begins_run: bool) -> list[Environment]:
         """Open the environments of the wanted indexes, and remove all others. One that fails comes with a reason."""
         environments: list[Environment] = await _in_thread(functools.partial(self._existing, wanted))
+        if begins_run and not self._folders.is_read_only:
+            with contextlib.suppress(PynoriError):  # A database that cannot be written must still be queried.
+                await begin_run(self._database)
+                await _in_thread(functools.partial(self._join_run, environments))
         return environments
+
+    def _join_run(self, environments: list[Environment]) -> None:
+        for owner, store, _ in environments:
+            if not isinstance(store, str):
+                with contextlib.suppress(EngineError):  # The index fails in the same way when it is used.
+                    self._folders.join_run(store, owner, present_run(self._database))
 
     def _existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:
         try:
@@ -110,7 +121,8 @@ class IndexOpener:
                     why = with_real_paths(f"{type(error).__name__}: {path}/{error}")
                     environments.append(Environment(owner, why, None if is_aside else path))
                 continue
-            if owner.database_id != self._database.id or to_lower(owner.name) not in wanted or self._is_ahead(store):
+            is_of_these_files = owner.database_id == self._database.id and knows_run(self._database, owner.run)
+            if not is_of_these_files or to_lower(owner.name) not in wanted or self._is_ahead(store):
                 store.close()
                 with self._staying_on_failure(path):
                     self._folders.remove(path)
@@ -167,7 +179,8 @@ class IndexOpener:
         if isinstance(definition, UnreadableDefinition):
             return Index(definition, self._database, self._clock, created, broken=definition.maps[0])
         try:
-            store, path = self._folders.make(definition.name, content_of(definition), created)
+            run = present_run(self._database)
+            store, path = self._folders.make(definition.name, content_of(definition), created, run)
         except (EngineError, OSError) as error:
             return Index(
                 definition,

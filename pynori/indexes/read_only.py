@@ -21,8 +21,8 @@ from pynori.runtime.files import filesystem
 class ReadOnlyFolders(IndexFolders):
     is_read_only = True
 
-    def make(self, name: str, content: dict[str, Any], created: str) -> tuple[IndexStore, Path | None]:
-        return IndexFolders(None, self._database_id).make(name, content, created)
+    def make(self, name: str, content: dict[str, Any], created: str, run: int = 0) -> tuple[IndexStore, Path | None]:
+        return IndexFolders(None, self._database_id).make(name, content, created, run)
 
     def make_beside(self, path: Path | None, suffix: str) -> IndexStore:
         if path is None or not filesystem.exists(beside := path.with_name(path.name + suffix)):
