@@ -102,7 +102,8 @@ def command(
     Only you can read the file. An encrypted database needs --output-key-file or --in-the-clear.
     """
     dumps.check_target(database, given)
-    suffix = "" if output is None else to_lower(output.suffix)
+    name = "" if output is None else to_lower(output.name)
+    suffix = Path(name.removesuffix(".gz")).suffix
     if form is None and suffix in _OTHER_SUFFIXES:
         raise click.UsageError(f"an export is not a {suffix} file. {_OTHER_SUFFIXES[suffix]}, or give --format.")
     is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
@@ -123,7 +124,7 @@ def command(
             if is_dump:
                 result = _write_dump(file, source, dumps.options_json(given | {"dump_key_file": None}, collection))
             else:
-                if suffix == ".gz":
+                if name.endswith(".gz"):
                     file = cast(BinaryIO, stack.enter_context(GzipFile("", "wb", _GZIP_LEVEL, file)))
                 summary = _write_lines(file, source, collection, documents_only)
     except BrokenFile as error:

@@ -117,7 +117,7 @@ class FolderDefinitions:
         for owner in sorted(owners, key=lambda each: each.created):
             is_auto = owner.definition["Type"].startswith("Auto")
             table = self._saved.auto_indexes if is_auto else self._saved.indexes
-            table[owner.name] = {"LockMode": "Unlock", **owner.definition}
+            table[owner.name] = {"LockMode": "Unlock", "Priority": "Normal", "State": "Normal", **owner.definition}
             self._analyzers |= owner.definition.get("Analyzers", {})
 
     def index_tables(self, name: str) -> tuple[Table, Table]:

@@ -650,8 +650,8 @@ class Held(Backend):
         assert self._directory is not None
         if self._options.read_only and data_directory_of(self._directory) is not None:
             raise ReadOnly(
-                "a backup of a server's folder may write to that server's state, so it cannot be read-only. If the "
-                "folder awaits an upgrade, back it up with the release that made it, or run `pynori upgrade` first."
+                "this server's folder awaits an upgrade, or was opened read-only, and a backup or a copy of it writes "
+                "to the server's state. Back it up with the release that made it, or run `pynori upgrade` first."
             )
         return back_up(self, self._directory, self.key, order).path
 

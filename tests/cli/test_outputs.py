@@ -54,7 +54,7 @@ def test_an_export_is_what_its_name_says() -> None:
     run("export", "--folder", "vault", "--key-file", "key", "-o", "sealed.jsonl.gz", "--output-key-file", "key")
     run("key", "decrypt", "sealed.jsonl.gz", "--key-file", "key", "-o", "plain.jsonl.gz")
     assert MARKER in gzip.decompress(Path("plain.jsonl.gz").read_bytes()).decode()
-    for name, advice in (("out.CSV", "query --csv"), ("out.parquet", "query --parquet"), ("out.zip", "Use .gz")):
+    for name, advice in (("out.CSV.gz", "query --csv"), ("out.parquet", "query --parquet"), ("out.zip", "Use .gz")):
         assert advice in run("export", "--folder", "shop", "-o", name, code=exit_codes.WRONG_USAGE).output
         assert not Path(name).exists()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import shutil
 import tarfile
@@ -222,6 +223,14 @@ def test_commands_that_only_read_give_all_documents_and_upgrade_nothing(release:
     run("upgrade", folder)
     assert run("export", "--folder", folder).stdout == exported
     assert run("export", "--folder", tmp_path / "copied").stdout.count("\n") == exported.count("\n") > 0
+
+
+def test_a_folder_of_a_stopped_server_is_exported_with_its_automatic_indexes(tmp_path: Path) -> None:
+    folder = unpack("0.4.0", tmp_path) / "data/Databases/Shop"
+    dump = tmp_path / "shop.ravendbdump"
+    words = ("export", "--folder", folder, "--only", "Indexes", "--gzip", "-o", dump)
+    run(*words, code=exit_codes.PARTLY_DONE)  # The server has the record.
+    assert any(index["Type"].startswith("Auto") for index in json.loads(gzip.decompress(dump.read_bytes()))["Indexes"])
 
 
 def tables_with(**fields: Any) -> dict[str, dict[str, Any]]:
