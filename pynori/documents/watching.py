@@ -57,11 +57,12 @@ class Watched(Protocol):
 
 @with_our_errors
 def changes_after(
-    database: Watched, position: str | None, collection: str | None, checks_history: bool = False
+    database: Watched, position: str | None, collection: str | None, checks_history: bool = False, shared_id: str = ""
 ) -> ChangePage:
     """Return the next page of changes. A position of "" means the beginning, and None the present.
 
-    With `checks_history`, the field `row` is issued and verified. Raises: InvalidArgument, PositionTooOld.
+    With `checks_history`, the field `row` is issued and verified. `shared_id` is that of a strong database's shared
+    entry (`shared_entry.py`). Raises: InvalidArgument, PositionTooOld.
     """
     database_vector = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
     with closing(database.snapshot()) as snapshot:
@@ -72,6 +73,7 @@ def changes_after(
             start = _Position(0, {}, False, merged(database_vector, {database.id: last_etag}))
         else:
             start = _parse_position(position, database.id)
+            start = start._replace(etag=max(start.etag, min(start.seen.get(shared_id, 0), last_etag)))
         first_etag, seen, skips, began = start
         if first_etag > last_etag:
             raise InvalidArgument(
@@ -91,6 +93,9 @@ def changes_after(
         end_field = _row_field(_row_at(snapshot, min(read_etag, last_etag))) if checks_history else ""
         for item in items:
             if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
+                if shared_id and not isinstance(item, Departure):  # Another member can then continue after it.
+                    seen = _with_shared_count(seen, item, shared_id)
+                    suffix = _position_suffix(seen, database.id, skips, began)
                 next_position = f"{database.id}|{item.etag}|{suffix}"
                 if checks_history:
                     next_position += _row_field(_row_at(snapshot, item.etag) if isinstance(item, Departure) else item)
@@ -110,6 +115,11 @@ def changes_after(
     if changes:
         changes[-1].position = next_position
     return ChangePage(changes, next_position, False, first_etag)
+
+
+def _with_shared_count(seen: Counts, item: StreamItem, shared_id: str) -> Counts:
+    count = counts_of(item.change_vector).get(shared_id, 0)
+    return merged(seen, {shared_id: count}) if count else seen
 
 
 def common_position(positions: Sequence[str]) -> str:

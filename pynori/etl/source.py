@@ -21,6 +21,7 @@ from pynori_core.documents import DocumentSnapshot, StoredDocument, StreamItem, 
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind
+from pynori.documents.shared_entry import etag_covered_by, with_progress
 from pynori.documents.stream.readers import Departure, with_departures
 from pynori.documents.wire import counts_of, covers
 
@@ -62,8 +63,7 @@ class Position(NamedTuple):
 
         `vector` covers any further versions that count as sent at that point.
         """
-        local_entry = f"{database.node_tag}:{etag}-{database.id}" if etag else ""
-        return Position(etag, merge_vectors(merge_vectors(self.seen, vector), local_entry))
+        return Position(etag, with_progress(database, merge_vectors(self.seen, vector), etag))
 
     def has_passed(self, etag: int, change_vector: str) -> bool:
         """Return whether a version of a document comes before this position."""
@@ -177,7 +177,7 @@ class Source:
         size_bytes: int = 1,
     ) -> Iterator[SubscriptionScan]:
         """Yield a scan for each collection, or one for all. A scan skips the versions that `seen` covers."""
-        seen_etag = counts_of(seen).get(self._database.id, 0)
+        seen_etag = etag_covered_by(self._database, seen)
         for name in self._collections or [""]:
             scan = SubscriptionScan(snapshot, name, seen, seen_etag, form, _WITH_ARCHIVED, True, None, None)
             scan.count_left = count_max
@@ -189,7 +189,7 @@ class Source:
         self, snapshot: DocumentSnapshot, position: Position, end: int, size_bytes: int
     ) -> tuple[list[Change], int]:
         """Return the changes of extensions up to the etag `end`, and that etag, lowered if a limit was reached."""
-        start = max(position.etag, counts_of(position.seen).get(self._database.id, 0))
+        start = max(position.etag, etag_covered_by(self._database, position.seen))
         rows = []
         for kind in self._extensions:
             page = snapshot.extensions_since(kind, start, limits.ETL_EXTENSION_ITEMS)

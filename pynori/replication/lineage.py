@@ -28,10 +28,12 @@ from pynori_core.tools import (
     restore_rows,
     restore_state,
 )
+from pynori_core.writer import STRONG_ENTRY, STRONG_OWN_ETAG
 
 from pynori import limits
 from pynori.documents.database import REPLICATION_POSITION, Database
 from pynori.documents.numbers import unique_id_tag
+from pynori.documents.shared_entry import seed_of
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.replication import messages
 from pynori.replication.messages import Accepted
@@ -232,6 +234,8 @@ def _fill(old: Database, shared: int, is_fed: bool, check: Callable[[], None], s
             check()
             count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
     new_positions = {_FORMER + old.id: shared, _RECOVERING: int(is_fed)}
+    if old.position(STRONG_ENTRY):  # The counts of the shared entry could be given out again too.
+        new_positions |= {STRONG_ENTRY: seed_of(format_database_id(store.database_id)), STRONG_OWN_ETAG: 0}
     restore_records(
         store, False, [(_POSITION + key_of(name), struct.pack("<Q", value)) for name, value in new_positions.items()]
     )

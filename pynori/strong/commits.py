@@ -24,7 +24,6 @@ from pynori.strong.messages import Entry
 _EFFECT: Final = struct.Struct("<HHI")  # kind, size of the key, size of the body; see `writer/effects.pyx`
 _POSITION_EFFECT: Final = 2
 _NOTE_EFFECT: Final = 3
-_FRAME_HEADER_SIZE_BYTES: Final = 16
 
 
 class Commit(msgspec.Struct, array_like=True, gc=False):
@@ -55,18 +54,16 @@ def encode_offer(offer: Offer, key: Key | None) -> bytes:
 
 
 @with_our_errors
-def decode_commit(entry: Entry, body: bytes, key: Key | None, instance_id: str) -> tuple[Batch, int]:
+def decode_commit(entry: Entry, body: bytes, key: Key | None) -> tuple[Batch, int]:
     """Return the batch of a commit, and the etag above which an instance must continue.
 
-    An author that has rolled its commit back must not use those etags again, since change vectors name them. The others
-    keep up with it too, so that the ids that are made from etags rise across a failover or a copy.
+    Every member keeps up with the author's etags, so that change vectors and the ids that are made from etags rise
+    along the sequence.
     """
     if key is not None:
         body = read_sealed(io.BytesIO(body), key, "a commit").read()
     commit = _decode(body)
-    batch = _batch_of(commit, entry.id)
-    has_rows = len(commit.frame) > _FRAME_HEADER_SIZE_BYTES
-    return batch, commit.last_etag if has_rows or entry.author == instance_id else 0
+    return _batch_of(commit, entry.id), commit.last_etag
 
 
 def _batch_of(commit: Commit, id: int) -> Batch:

@@ -275,7 +275,7 @@ class Follower:
             self._queue(number, entry, batch, etag_floor)
 
     def _decode(self, entry: Entry, body: bytes) -> tuple[Batch, int]:
-        return decode_commit(entry, body, self._database.options.key, self._database.id)
+        return decode_commit(entry, body, self._database.options.key)
 
     def _queue(self, number: int, entry: Entry, batch: Batch, etag_floor: int) -> None:
         written = self._database.admission.submit_agreed(batch, number, etag_floor, entry.parent_id)

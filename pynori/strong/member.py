@@ -11,9 +11,11 @@ from itertools import count
 from typing import Final
 
 from pynori_core.documents import Batch, CommandResult
-from pynori_core.writer import STRONG_COMMIT_ID, STRONG_EPOCH, STRONG_POSITION, Offer
+from pynori_core.writer import STRONG_COMMIT_ID, STRONG_ENTRY, STRONG_EPOCH, STRONG_OWN_ETAG, STRONG_POSITION, Offer
 
 from pynori.documents.database import Database, barrier_batch
+from pynori.documents.shared_entry import seed_of, shared_id
+from pynori.documents.wire import counts_of
 from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
@@ -47,6 +49,7 @@ def adoption_batch(epoch: int) -> Batch:
     batch.set_position(EPOCH_POSITION, epoch)
     batch.set_position(STRONG_POSITION, 0)
     batch.set_position(STRONG_COMMIT_ID, 0)
+    batch.set_position(STRONG_ENTRY, 0)
     return batch
 
 
@@ -69,7 +72,6 @@ class Member:
         self._deciding: asyncio.Task[None] | None = None  # the latest offer
         self._offered: Entry | None = None  # while its verdict is awaited
         self._confirmed_number: int | None = None  # the last number at some time since the present batches came
-        self._announced_etag = database.last_etag  # up to which the other members' vectors count this instance
         self._announced_at_s = self._loop.time()
         self._gate = database.admission.open_gate()
         self._loop.add_reader(self._gate.fileno(), self._take_offer)
@@ -117,6 +119,15 @@ class Member:
         """Make the present files the start of the sequence. All instances that do so must have the same content."""
         await self._database.admission.submit_past_fence(adoption_batch(self.sequence.epoch))
         self.follower.needs_copy = False
+
+    async def share_entry(self, group_id: str) -> None:
+        """Have the writer make its versions under the id that all members share, unless the files name one already."""
+        if self.follower.needs_copy or self._database.position(STRONG_ENTRY):
+            return
+        batch = Batch()
+        batch.set_position(STRONG_ENTRY, seed_of(f"{group_id}/{self.sequence.epoch}"))
+        batch.set_position(STRONG_OWN_ETAG, self._database.last_etag)
+        await self._database.admission.submit_past_fence(batch)
 
     async def publish_record(self, record_index: int) -> None:
         """Make all later reads and writes, on any member, follow the database's record of this raft index."""
@@ -181,14 +192,17 @@ class Member:
                 self._announce_etag_if_due()
 
     def _announce_etag_if_due(self) -> None:
-        """Author an empty commit now and then, whose vector tells the others this instance's last etag.
+        """Author an empty commit now and then, which raises the shared entry to this instance's last etag.
 
-        Tasks store their progress as a vector. Its entry for this instance says which tombstones may be purged here,
-        and from where this instance would take a task over.
+        Tasks store their progress as a vector. That entry says which tombstones may be purged here, and from where this
+        instance would take a task over.
         """
         now_s = self._loop.time()
-        if now_s - self._announced_at_s > ANNOUNCE_INTERVAL_S and self._database.last_etag > self._announced_etag:
-            self._announced_at_s = now_s
+        if now_s - self._announced_at_s <= ANNOUNCE_INTERVAL_S:
+            return
+        self._announced_at_s = now_s
+        database = self._database
+        if database.last_etag > counts_of(database.change_vector).get(shared_id(database), 0):
             self._tasks.start("announce an etag", self._announce_etag())
 
     async def _announce_etag(self) -> None:
@@ -272,7 +286,6 @@ class Member:
             self._offered = None
             self.follower.own_number = offer.position + 1 if is_agreed else 0
         if is_agreed:
-            self._announced_etag = offer.last_etag
             self._announced_at_s = self._loop.time()
         return is_agreed
 

@@ -24,8 +24,8 @@ from pynori import limits
 from pynori.documents import revisions
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
+from pynori.documents.shared_entry import etag_covered_by
 from pynori.documents.stream.readers import Departure
-from pynori.documents.wire import counts_of
 from pynori.errors import LimitExceeded, with_our_errors
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.time.clock import Clock
@@ -111,7 +111,7 @@ class Selection:
         self._collection = criteria.collection
         self._of_revisions = criteria.query.source.revisions
         self._has_departures = entry["IncludeDeletions"] and bool(self._collection)
-        self._seen_etag = counts_of(seen).get(database.id, 0)
+        self._seen_etag = etag_covered_by(database, seen)
         self.scan = SubscriptionScan(
             snapshot, criteria.collection, seen, self._seen_etag, form,
             ARCHIVED.index(entry["ArchivedDataProcessingBehavior"]), entry["IncludeDeletions"],

@@ -12,10 +12,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pynori_core.base import EngineError
-from pynori_core.documents import canonical_vector, merge_vectors
+from pynori_core.documents import canonical_vector
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.shared_entry import with_progress
 from pynori.documents.wire import counts_of
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
 from pynori.letters import is_printable
@@ -103,8 +104,7 @@ class Position(NamedTuple):
 
     def fields(self, database: Database) -> dict[str, Any]:
         """Return the position as the fields of an entry."""
-        own_entry = f"{database.node_tag}:{self.etag}-{database.id}" if self.etag else ""
-        return {"Seen": merge_vectors(self.seen, own_entry), "Etags": {database.id: self.etag}}
+        return {"Seen": with_progress(database, self.seen, self.etag), "Etags": {database.id: self.etag}}
 
 
 def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:

@@ -42,6 +42,7 @@ class Node(MemberHost):
         self.member = Member(self.database, self.sequence, self)
         if self.member.follower.needs_copy:
             await self.member.adopt_files()
+        await self.member.share_entry("group")
         self.connect()
 
     async def stop(self):

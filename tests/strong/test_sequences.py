@@ -11,8 +11,8 @@ from pynori_core.documents import Batch
 from pynori.documents.attachments import delete_attachment, put_attachment
 from pynori.documents.contents import CHUNK_NUMBER, is_stored, read_content
 from pynori.documents.kinds import Kind, note_command
+from pynori.documents.shared_entry import etag_covered_by
 from pynori.documents.uploads import Uploads
-from pynori.documents.wire import counts_of
 from pynori.errors import ConcurrencyError, InvalidArgument, Overloaded, Unavailable, UnknownOutcome
 from pynori.strong import member
 from pynori.strong.host import Decision, NeedsCopy
@@ -243,13 +243,14 @@ def test_a_local_batch_needs_no_majority_unless_an_offer_is_in_doubt(run):
 
 
 def test_the_vector_of_the_leader_comes_to_count_a_member_that_never_writes(run, monkeypatch):
-    monkeypatch.setattr(member, "ANNOUNCE_INTERVAL_S", 0)
-
     async def steps(group):
+        third = group[2].database
         await group[0].database.put("users/1", b"{}")
+        await group[2].member.read_barrier()
+        assert etag_covered_by(third, group[0].database.change_vector) < third.last_etag
+        monkeypatch.setattr(member, "ANNOUNCE_INTERVAL_S", 0)
         async with asyncio.timeout(60):
-            while group[2].database.id not in (counts := counts_of(group[0].database.change_vector)):
+            while etag_covered_by(third, group[0].database.change_vector) < third.last_etag:
                 await asyncio.sleep(0.05)
-        assert counts[group[2].database.id] == group[2].database.last_etag
 
     run(steps)

@@ -115,7 +115,9 @@ class DocumentWriter:
 
 STRONG_POSITION: str
 STRONG_COMMIT_ID: str
+STRONG_ENTRY: str
 STRONG_EPOCH: str
+STRONG_OWN_ETAG: str
 UNGATED_COMMIT_ID: int
 
 @final

@@ -145,7 +145,7 @@ cdef bint counter_incremented(Writer* writer, const CounterRow* row, const Spelt
     cdef size_t behind
     own.made.etag = writer.state.last_etag + 1
     own.made.tag = writer.tables.tag
-    memcpy(own.made.id, writer.tables.database_id, DATABASE_ID_SIZE)
+    memcpy(own.made.id, writer.author_id, DATABASE_ID_SIZE)
     while before < row.count and memcmp(row.shares[before].made.id, own.made.id, DATABASE_ID_SIZE) < 0:
         before += 1
     behind = before

@@ -14,10 +14,10 @@ freely only while the gate is *settled*: its last offer of changes was accepted.
 
 cimport cython
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport strlen
+from libc.string cimport memcpy, strlen
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_NOT_FOUND, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output, Wake,
+    E_BUSY, E_CLOSED, E_TOO_LARGE, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex, Output, Wake,
     atomic_load_pointer, condition_broadcast, condition_destroy, condition_init, condition_wait, error_clear, error_set,
     mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_init, output_release, wake_clear, wake_close, wake_open,
     wake_up,
@@ -25,7 +25,7 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport (
     COMMAND_EXTEND, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, FRAME_BYTES_MAX, ITEM_NOTE,
     ITEM_REVISION, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Command, ExtensionOrder, FrameHeader, VectorEntry,
-    command_decode, frame_of_changes, position_read, position_write, tables_vector, vector_format,
+    command_decode, frame_of_changes, known_write, position_write, tables_vector, vector_format,
 )
 
 cdef enum:
@@ -68,12 +68,6 @@ cdef struct GateState:
     uint64_t loss_count                # how often these batches have been told to run again
     int vector_count
     VectorEntry vector[VECTOR_ENTRIES_MAX]
-
-
-cdef int strong_read(Writer* writer, const char* key, uint64_t* number) noexcept nogil:
-    number[0] = 0
-    cdef int code = position_read(&writer.tables, <const uint8_t*>key, strlen(key), number)
-    return OK if code == E_NOT_FOUND else code
 
 
 cdef int strong_write(Writer* writer, const char* key, uint64_t number) noexcept nogil:
@@ -210,8 +204,15 @@ cdef int gate_prepare(GateState* gate, Writer* writer, uint64_t since) noexcept 
     gate.has_changes = gate.frame.size > sizeof(FrameHeader) or gate.receipts.size != 0 or gate.effects.size != 0
     if gate.ticket or (gate.last_etag != since and not gate.is_settled):
         gate.has_changes = True
-    gate.vector_count = tables_vector(&writer.tables, gate.vector)
-    return code or -min(gate.vector_count, 0)
+    if not writer.names_sequence:
+        gate.vector_count = tables_vector(&writer.tables, gate.vector)
+        return code or -min(gate.vector_count, 0)
+    if gate.has_changes and code == OK:
+        known_raise(writer, writer.author_id, gate.last_etag, VECTOR_ENTRIES_MAX - 1)
+        code = known_write(&writer.tables, writer.known, writer.known_count)
+    gate.vector_count = writer.known_count
+    memcpy(gate.vector, writer.known, <size_t>writer.known_count * sizeof(VectorEntry))
+    return code
 
 
 cdef int gate_await_verdict(GateState* gate) noexcept nogil:
@@ -236,7 +237,7 @@ cdef void gate_release(GateState* gate, int verdict) noexcept nogil:
 
 @cython.final
 cdef class Offer:
-    """What a transaction has changed on top of the commit `position`. `vector` is the database's after it."""
+    """What a transaction has changed on top of the commit `position`. `vector` is what the members share after it."""
 
     cdef readonly uint64_t position
     cdef readonly uint64_t parent_id   # the id of that commit

@@ -92,6 +92,8 @@ cdef struct Writer:
     uint32_t expires                   # expiration is enabled; atomic
     uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
     bint is_strong                     # Commits pass a gate, and the other members repeat only their rows.
+    bint names_sequence                # New versions are made under the id of a strong database's sequence.
+    uint8_t author_id[16]              # under which new versions are made: that one, or else this instance's
     bint is_following                  # The batch is an agreed commit, whose author has made all decisions.
     uint64_t etag_before_agreed        # the last etag before that batch
     Output* new_effects                # where the gate collects what `effects.pyx` lists

@@ -17,7 +17,7 @@ A *departure* tells the readers of a collection that an id has left it.
 
 from libc.stdint cimport UINT64_MAX, uint16_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcmp, memcpy, memset, strlen
 
 from pynori_core.base cimport (
     E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, atomic_load_pointer,
@@ -31,8 +31,8 @@ from pynori_core.documents cimport (
     collection_create, collection_find, collection_read, collection_write, compression_begin, compression_rule_write,
     conflict_delete, conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse,
     identifier_key, identifier_spelling, is_foreign, item_decode, item_vector, kind_extends, kind_known, kind_traits,
-    known_read, known_write, prefix_head_size, rows_count, state_read, state_write, tables_bind, tables_home,
-    tables_listed, tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
+    known_read, known_write, position_read, prefix_head_size, rows_count, state_read, state_write, tables_bind,
+    tables_home, tables_listed, tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -141,7 +141,55 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
         if writer.known_count < 0:
             code = -writer.known_count
             writer.known_count = 0
+    code = code or writer_choose_author(writer)
     return broken(writer, b"no state") if code == E_NOT_FOUND else code
+
+
+cdef const char* ENTRY_KEY = "strong entry"
+cdef const char* OWN_ETAG_KEY = "strong own etag"
+STRONG_ENTRY = ENTRY_KEY.decode()
+STRONG_OWN_ETAG = OWN_ETAG_KEY.decode()
+
+
+cdef int strong_read(Writer* writer, const char* key, uint64_t* number) noexcept nogil:
+    number[0] = 0
+    cdef int code = position_read(&writer.tables, <const uint8_t*>key, strlen(key), number)
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int writer_choose_author(Writer* writer) noexcept nogil:
+    """Choose the id for the change vectors of new versions. All members of a strong database share one.
+
+    The versions that the instance has made earlier under its own id then count as known, as those of others do.
+    """
+    cdef uint64_t seed = 0
+    cdef uint64_t own_etag = 0
+    cdef int code = strong_read(writer, ENTRY_KEY, &seed) if writer.is_strong else OK
+    writer.names_sequence = seed != 0
+    if not writer.names_sequence:
+        memcpy(writer.author_id, writer.tables.database_id, DATABASE_ID_SIZE)
+        return code
+    memcpy(writer.author_id, &seed, sizeof(seed))
+    memcpy(writer.author_id + sizeof(seed), &seed, sizeof(seed))
+    code = strong_read(writer, OWN_ETAG_KEY, &own_etag)
+    known_raise(writer, writer.tables.database_id, own_etag, VECTOR_ENTRIES_MAX - 2)
+    return code
+
+
+cdef void known_raise(Writer* writer, const uint8_t* id, uint64_t etag, int capacity) noexcept nogil:
+    """Merge an entry with this node's tag into `writer.known`, unless it is new and there is no room."""
+    cdef VectorEntry entry
+    entry.etag = etag
+    entry.tag = writer.tables.tag
+    memcpy(entry.id, id, DATABASE_ID_SIZE)
+    if etag:
+        known_raise_entry(writer, &entry, capacity)
+
+
+cdef void known_raise_entry(Writer* writer, const VectorEntry* entry, int capacity) noexcept nogil:
+    cdef int count = vector_merge(writer.known, writer.known_count, max(capacity, writer.known_count), entry, 1)
+    if count >= 0:
+        writer.known_count = count
 
 
 cdef int writer_flush(Writer* writer) noexcept nogil:
@@ -425,10 +473,10 @@ cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* 
     """Build writer.vector for a local write. Return its count, 0 for the usual vector, or a negated ErrorCode."""
     cdef VectorEntry own
     cdef int count = 0
-    if likely(source_count == 0 and writer.known_count == 0
+    if likely(source_count == 0 and writer.known_count == 0 and not writer.names_sequence
               and (not subject.found or subject.cover.flags & COVER_SIMPLE_VECTOR)):
         return 0
-    if subject.found and not subject.cover.flags & COVER_SIMPLE_VECTOR:
+    if subject.found and (writer.names_sequence or not subject.cover.flags & COVER_SIMPLE_VECTOR):
         count = subject_vector(writer, subject, writer.vector, 0)
         if count < 0:
             return count
@@ -439,7 +487,7 @@ cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* 
     if count < 0:
         return -E_TOO_LARGE
     # Etags that were given by these files before they were restored from an old copy are not given again.
-    own.etag = vector_etag(writer.vector, count, writer.tables.database_id)
+    own.etag = vector_etag(writer.vector, count, writer.author_id)
     if own.etag < subject.etag:
         own.etag = subject.etag
     elif own.etag < ETAG_MAX:
@@ -447,12 +495,12 @@ cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* 
     else:
         return -E_TOO_LARGE
     own.tag = writer.tables.tag
-    memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
+    memcpy(own.id, writer.author_id, DATABASE_ID_SIZE)
     count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, &own, 1)
     if count < 0:
         return -E_TOO_LARGE
     subject.etag = own.etag
-    return 0 if count == 1 and writer.vector[0].etag == subject.etag else count
+    return 0 if count == 1 and not writer.names_sequence else count
 
 
 cdef int vector_in_full(Writer* writer, uint64_t etag, int count) noexcept nogil:
@@ -483,6 +531,9 @@ cdef bint is_counted(Writer* writer, const VectorEntry* vector, int vector_count
     own.tag = writer.tables.tag
     memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
     count = vector_merge(seen, count, VECTOR_ENTRIES_MAX, &own, 1)
+    if writer.names_sequence and count >= 0:
+        memcpy(own.id, writer.author_id, DATABASE_ID_SIZE)
+        count = max(count, vector_merge(seen, count, VECTOR_ENTRIES_MAX, &own, 1))
     return vector_compare(vector, vector_count, seen, count) in (VECTOR_OLDER, VECTOR_EQUAL)
 
 

@@ -221,7 +221,7 @@ cdef bint series_place(SeriesWrite* write, const Segment* old, int64_t end) noex
 
 cdef int series_merge_segment(SeriesWrite* write) noexcept nogil:
     """Merge the next packed entry, and all others before the following segment, with their segment."""
-    cdef const uint8_t* lane = write.writer.tables.database_id
+    cdef const uint8_t* lane = write.writer.author_id
     cdef Segment old
     cdef SegmentCoder coder
     cdef int code = series_segment(&write.series, lane, write.entry.time + 1, False, &old)
@@ -255,7 +255,7 @@ cdef int series_merge_segment(SeriesWrite* write) noexcept nogil:
 
 
 cdef int series_merge(SeriesWrite* write, const uint8_t* packed, size_t size, bint increments) noexcept nogil:
-    cdef const uint8_t* lane = write.writer.tables.database_id
+    cdef const uint8_t* lane = write.writer.author_id
     cdef int code
     write.packed.at, write.packed.size, write.increments = packed, size, increments
     write.entry.time = 0
@@ -314,7 +314,7 @@ cdef int series_cut(SeriesWrite* write, const Segment* segment, int64_t low, int
 
 cdef int series_clear_lane(SeriesWrite* write, const uint8_t* lane, int64_t low, int64_t high) noexcept nogil:
     """Delete a range. A foreign lane loses only whole segments, and never its last, which an append would restore."""
-    cdef bint is_own = memcmp(lane, write.writer.tables.database_id, LANE_SIZE) == 0
+    cdef bint is_own = memcmp(lane, write.writer.author_id, LANE_SIZE) == 0
     cdef Segment segment, following
     cdef int code = series_segment(&write.series, lane, low, True, &following)
     if code == E_NOT_FOUND:
@@ -375,7 +375,7 @@ cdef int series_operate(SeriesWrite* write, SeriesBytes* rest, CommandFailure* f
         return series_delete(write, low, high)
     if operation == SERIES_NOTE_EXPIRY:
         series_collect_change(write, operation, low, high)
-        return series_store(write, ITEM_SERIES, write.writer.tables.database_id)
+        return series_store(write, ITEM_SERIES, write.writer.author_id)
     if operation != SERIES_COPY or not series_take_text(rest, &id) or not series_take_text(rest, &name):
         return E_INVALID
     series_init(&source, &write.writer.tables, id.at, id.size, name.at, name.size)
@@ -390,7 +390,7 @@ cdef int series_announce(SeriesWrite* write) noexcept nogil:
     cdef int operation
     for operation in range(SERIES_DELETE, -1, -1):
         series_collect_change(write, operation, write.changed[operation][0], write.changed[operation][1])
-    return series_store(write, ITEM_SERIES, write.writer.tables.database_id)
+    return series_store(write, ITEM_SERIES, write.writer.author_id)
 
 
 cdef int series_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,

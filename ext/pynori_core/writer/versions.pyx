@@ -794,9 +794,15 @@ cdef int known_merge(Writer* writer, const Command* command, Output* results,
                      CommandFailure* failure) noexcept nogil:
     cdef VectorEntry merged[VECTOR_ENTRIES_MAX]
     cdef int count
+    cdef int index
+    if writer.is_following:  # An agreed commit is never refused. A vector that lacks an entry only claims less.
+        for index in range(command.header.source_count):
+            known_raise_entry(writer, &command.source[index], VECTOR_ENTRIES_MAX - 1)
+        writer.known_dirty = True
+        return result_nothing(command, results)
     memcpy(merged, writer.known, <size_t>writer.known_count * sizeof(VectorEntry))
-    count = vector_merge(merged, writer.known_count, VECTOR_ENTRIES_MAX - 2, command.source,
-                         command.header.source_count)
+    count = vector_merge(merged, writer.known_count, max(writer.known_count, <int>VECTOR_ENTRIES_MAX - 2),
+                         command.source, command.header.source_count)
     if count < 0:
         return vector_refuse(failure)
     if count != writer.known_count or memcmp(merged, writer.known, <size_t>count * sizeof(VectorEntry)):

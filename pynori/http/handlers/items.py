@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 
 from pynori import limits
+from pynori.documents.shared_entry import shared_id
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import ChangePage
 from pynori.errors import InvalidArgument, LimitExceeded
@@ -44,7 +45,7 @@ async def changes(request: Request) -> Response:
     committed = asyncio.Event()
 
     async def read(after: str | None) -> ChangePage:
-        page = await asyncio.to_thread(changes_after, database, after, collection)
+        page = await asyncio.to_thread(changes_after, database, after, collection, False, shared_id(database))
         database.tombstones.hold_a_while(page.first_etag)
         return page
 

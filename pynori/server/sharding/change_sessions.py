@@ -23,6 +23,7 @@ from pynori import limits
 from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Buckets
 from pynori.documents.database import StreamItem
+from pynori.documents.shared_entry import shared_id
 from pynori.documents.stream.readers import Departure
 from pynori.documents.wire import Counts, counts_of, covers
 from pynori.errors import DatabaseClosed, LimitExceeded, PynoriError
@@ -126,9 +127,9 @@ class _Session(AsyncIterator[Report]):
             feed.watch(self, subject, name)
         self._positions = positions
         self._missed_until = feed.reported_etag  # later changes come from the feed
-        self._caught_up_etag = min(
-            (position.seen.get(database.id, 0) for position in positions), default=self._missed_until
-        )
+        ids = (database.id, shared_id(database))
+        passed_etags = (max(position.seen.get(id, 0) for id in ids) for position in positions)
+        self._caught_up_etag = min(passed_etags, default=self._missed_until)
         if all(position.is_final for position in positions):
             self._caught_up_etag = max(self._caught_up_etag, opened.shard.filled_etag)
         self._commands_task = asyncio.create_task(self._follow_commands(commands), name=f"watcher of {opened.name}")

@@ -24,6 +24,7 @@ from pynori_core.tools import (
     restore_rows,
     restore_state,
 )
+from pynori_core.writer import STRONG_ENTRY, STRONG_OWN_ETAG
 
 from pynori.backup.cancellable_work import Check
 from pynori.documents.database import Database
@@ -35,6 +36,7 @@ _RECORDS_PER_PIECE: Final = 2_048
 _ROUNDS: Final = 3  # of brief snapshots. Each reads what was written during the one before.
 _NUMBER: Final = struct.Struct("<Q")  # the size of a spooled piece, or the etag with which rows begin
 _OF_THE_SOURCE: Final = b"position/former id/"
+_OWN_ETAG: Final = b"position/" + STRONG_OWN_ETAG.encode()
 
 
 class Rows(msgspec.Struct, array_like=True, tag=1):
@@ -75,7 +77,9 @@ def read_image(database: Database) -> Generator[Piece]:
     with closing(database.snapshot()) as snapshot:
         yield from _read_rest(snapshot, after)
         change_vector, _ = backup_standing(snapshot, 0)
-    yield Ending(database.store.database_id, change_vector)
+    # The records have the vector that the members share. The source's own id matters only if versions name it.
+    names_source = database.position(STRONG_OWN_ETAG) or not database.position(STRONG_ENTRY)
+    yield Ending(database.store.database_id, change_vector if names_source else "")
 
 
 def _read_rest(snapshot: DocumentSnapshot, after: int) -> Iterator[Piece]:
@@ -133,6 +137,7 @@ class SpooledImage:
             if isinstance(piece, Records):
                 entries = [(key, value) for key, value in piece.entries if not key.startswith(_OF_THE_SOURCE)]
                 restore_records(store, piece.of_collections, piece.entries if piece.of_collections else entries)
+        restore_records(store, False, [(_OWN_ETAG, _NUMBER.pack(0))])
         row_count = 0
         for piece in self._read_pieces(check):
             if isinstance(piece, Records):

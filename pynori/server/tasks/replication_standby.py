@@ -19,7 +19,7 @@ from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.wire import counts_of
+from pynori.documents.shared_entry import etag_covered_by
 from pynori.parts.part import Part
 from pynori.replication.outgoing import OutgoingLink
 from pynori.replication.replication import Replication
@@ -69,7 +69,7 @@ class ReplicationStandby(Part):
     def _hold_tombstones(self) -> None:
         """Keep the tombstones that the target of some other instance's task may not have received."""
         database = self._database
-        if etags := [counts_of(self._published_vector(id)).get(database.id, 0) for id in self._task_ids_elsewhere]:
+        if etags := [etag_covered_by(database, self._published_vector(id)) for id in self._task_ids_elsewhere]:
             database.tombstones.hold(OWNER, min(etags))
         else:
             database.tombstones.release(OWNER)

@@ -89,6 +89,7 @@ class StrongInstance(Part, MemberHost):
     async def open(self) -> None:
         if self._is_source and not is_of_sequence(self._database, self.sequence):
             await self.member.adopt_files()
+        await self.member.share_entry(self._topology.group_id)
 
     def follow(self, record: Record) -> None:
         if not self._record_index:

@@ -12,7 +12,7 @@ from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.wire import counts_of
+from pynori.documents.shared_entry import etag_covered_by
 from pynori.parts.part import Part
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.tasks.backups.definition import destination_kinds
@@ -48,8 +48,8 @@ class DatabaseBackups(Part):
         """Return the etag of this instance up to which a backup is complete, even if another instance made it."""
         if backup is None:
             return 0
-        own_id = self._database.id
-        return backup.last_etag if backup.instance == own_id else counts_of(backup.change_vector).get(own_id, 0)
+        is_own = backup.instance == self._database.id
+        return backup.last_etag if is_own else etag_covered_by(self._database, backup.change_vector)
 
     async def close(self) -> None:
         await self.runs.cancel()
