@@ -11,6 +11,7 @@ not undo it, so the database's size limit does not apply to it.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -26,7 +27,16 @@ from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
 from pynori.documents.validation import Schemas
-from pynori.errors import DatabaseClosed, DiskFull, NotSupportedInSharding, PynoriError, from_engine, with_our_errors
+from pynori.errors import (
+    DatabaseClosed,
+    DiskFull,
+    NotSupportedInSharding,
+    OutcomeNotKnown,
+    PynoriError,
+    Unavailable,
+    from_engine,
+    with_our_errors,
+)
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
@@ -65,6 +75,8 @@ class WriteAdmission:
         self._schema_child = SchemaChild()
         self._waiting_batches: set[asyncio.Task[Any]] = set()  # Tasks of batches that await validation or a lock.
         self._is_closing = False
+        self._gated_writes: deque[asyncio.Future[Any]] | None = None  # the latest ones, while the writer has a gate
+        self._stall = ""  # see `abandon_writes`
 
     def begin_closing(self) -> None:
         """Raise DatabaseClosed for each later batch that would have to wait for the validator or a lock."""
@@ -232,7 +244,7 @@ class WriteAdmission:
 
     def enqueue(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Give the writer a batch that has nothing to wait for. It checks the schemas unless `skips_validation`."""
-        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        future: asyncio.Future[list[CommandResult]] = self._new_future()
         queue = self._accepted_queue if is_accepted else self._own_queue
         try:
             queue.submit(batch, future, self._dispatcher, False, skips_validation)
@@ -251,7 +263,7 @@ class WriteAdmission:
         A shard raises its *fence* to hold back requests while it is being resharded.
         """
         self.check_writable()
-        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        future: asyncio.Future[list[CommandResult]] = self._new_future()
         queue = self._accepted_queue if is_accepted else self._own_queue
         try:
             if is_accepted:
@@ -353,7 +365,7 @@ class WriteAdmission:
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))
         if self._schemas is not None and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit_single(batch))
-        future: asyncio.Future[CommandResult] = self._loop.create_future()
+        future: asyncio.Future[CommandResult] = self._new_future()
         self._own_queue.submit(batch, future, self._dispatcher, True)
         return future
 
@@ -365,7 +377,7 @@ class WriteAdmission:
         self._database.owner.check()
         if self._is_held_back(batch, True):
             return self._loop.create_task(_only(self._submit_held_back(batch, True)))
-        future: asyncio.Future[CommandResult] = self._loop.create_future()
+        future: asyncio.Future[CommandResult] = self._new_future()
         with self._beyond_size_limit():
             self._accepted_queue.submit(batch, future, self._dispatcher, True)
         return future
@@ -390,7 +402,7 @@ class WriteAdmission:
         return await self._submit_frame_now(batch)
 
     def _submit_frame_now(self, batch: Batch) -> asyncio.Future[Applied]:
-        future: asyncio.Future[Applied] = self._loop.create_future()
+        future: asyncio.Future[Applied] = self._new_future()
         try:
             with self._beyond_size_limit():
                 self._accepted_queue.submit_frame(batch, future, self._dispatcher)
@@ -402,11 +414,31 @@ class WriteAdmission:
 
     @with_our_errors
     def open_gate(self) -> Gate:
+        self._gated_writes = deque()
         return self._writer.open_gate()
 
     @with_our_errors
     def remove_gate(self) -> None:
         self._writer.remove_gate()
+        self._gated_writes = None
+
+    def _new_future(self) -> asyncio.Future[Any]:
+        """Return the future for a batch that the writer is about to get."""
+        if (writes := self._gated_writes) is None:
+            return self._loop.create_future()
+        if self._stall:
+            raise Unavailable(f"nothing was written: {self._stall}")
+        while writes and writes[0].done():
+            writes.popleft()
+        writes.append(self._loop.create_future())
+        return writes[-1]
+
+    def abandon_writes(self, reason: str) -> None:
+        """Stop waiting for a gated writer that hangs, and give it no batches until this is called without a reason."""
+        self._stall = reason
+        while reason and self._gated_writes:
+            if not (write := self._gated_writes.popleft()).done():
+                write.set_exception(OutcomeNotKnown(f"the write may or may not be stored: {reason}"))
 
     async def submit_checked(
         self, batch: Batch, has_precedence: bool, check: Callable[[], object]
@@ -430,7 +462,7 @@ class WriteAdmission:
     def submit_alone(self, batch: Batch, ticket: int, timestamp: int) -> asyncio.Future[list[CommandResult]]:
         """Submit a validated batch that becomes an offer of its own. It waits for no lock and no precedence."""
         self.check_writable()
-        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        future: asyncio.Future[list[CommandResult]] = self._new_future()
         self._writer.submit_alone(batch, future, self._dispatcher, ticket, timestamp)
         return future
 

@@ -179,7 +179,7 @@ class Control(Callbacks):
         engine.is_stalled = has_failed or is_behind or node.disk.is_stalled()
         is_any_low = any(peer.flags & IS_LOW for peer in node.peers.values())
         engine.is_restricted = engine.is_stalled or is_any_low or bool(node.low_disk)
-        is_unfit = has_failed or node.is_leaving or self.recovery.makes_node_unfit()
+        is_unfit = has_failed or node.is_leaving or bool(node.lagging) or self.recovery.makes_node_unfit()
         engine.is_lagging = has_failed or bool(node.low_disk)
         flags = bool(node.low_disk) * IS_LOW | is_unfit * IS_UNFIT | bool(self.watches.feeds) * IS_EAGER
         flags |= engine.is_stalled * IS_STALLED
@@ -335,9 +335,11 @@ class Control(Callbacks):
         node.has_new_leaders = True
         node.changed_at[peer.id] = node.loop.time()
         self.snapshots.abort(peer)
-        for group in list(node.groups.values()):
-            if group.route is peer or group.leader is peer:
-                node.seek_in_turn(group)
+        led_there = [group for group in node.groups.values() if group.route is peer or group.leader is peer]
+        for group in led_there:
+            node.seek_in_turn(group)
+        if led_there:
+            node.note_lost_lead(peer.id)
         self._ask_again()
         self.routing.resend(peer)
         self.wake()
@@ -436,6 +438,7 @@ class Control(Callbacks):
             self._ask_again()
         if node.is_leaving or node.failure is not None or node.low_disk or self._stalled_s > _STALL_S_MAX:
             self.moves.give_away()
+        self.moves.give_away_lagging()
         self.moves.sweep(now)
         if is_slow_due:
             self._sweep_groups(now, {peer.id for peer in down if now - node.changed_at[peer.id] > node.election_s})
@@ -452,7 +455,7 @@ class Control(Callbacks):
             if lost and len(group.membership.voters - lost) < group.quorum:
                 self.roles.resign(group)
         self.roles.review_spared(led, now)
-        self.moves.balance(led, now)
+        self.moves.balance(led)
         self.deadlines.sweep(now)
         node.machine.sweep(False)
         try:

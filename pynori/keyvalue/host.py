@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cache
 
+from pynori_core.keyvalue import IS_UNFIT
+
 from pynori.cluster.raft.types import Membership
 from pynori.errors import InvalidArgument, PynoriError, RequestTimeout
 from pynori.keyvalue.arguments import seconds_of
@@ -128,6 +130,22 @@ class Host:
         self._control.flags_changed()
         if reason:
             self._control.moves.give_away()
+
+    def note_lag(self, shard: int, is_lagging: bool) -> None:
+        """Say whether the user of a shard lags its log on this node. Meanwhile, another node should lead."""
+        if is_lagging:
+            self._node.lagging.add(shard)
+        else:
+            self._node.lagging.discard(shard)
+        if not self._control.is_closed:
+            self._control.flags_changed()
+            self._control.moves.give_away_lagging()
+
+    def is_held_back(self, node_id: int) -> bool:
+        """Return whether a node gets no leads, because it is unfit, or has lost one and has not been steady since."""
+        node = self._node
+        flags = self.engine.flags if node_id == node.id else node.peer(node_id).flags
+        return bool(flags & IS_UNFIT) or (node_id in node.lead_losses and not node.is_steady(node_id))
 
     def set_spare_space(self, size_bytes: int) -> None:
         """Report how far the free space is above the level at which puts are refused. Less space means shorter logs."""

@@ -206,6 +206,13 @@ class Moves:
                 order = (*node.placement.replicas[group.shard], *sorted(group.membership.voters))
                 self._hand_over_to_any(group, order, must_leave)
 
+    def give_away_lagging(self) -> None:
+        """Hand over the leads of the shards whose users lag here, to nodes that are fit and should lead."""
+        node = self._node
+        for shard in sorted(node.lagging):
+            if (group := node.groups.get(shard)) is not None and group.is_leader:
+                self._hand_over_to_any(group, node.placement.replicas[shard], must_leave=False)
+
     def sweep(self, now: float) -> None:
         """Ask for the members of the unsettled shards that this node does not lead. `_checked` gets the responses."""
         node = self._node
@@ -217,7 +224,7 @@ class Moves:
                 self._checking.add(shard)
                 node.members(shard, partial(self._checked, shard), 4 * node.election_s)
 
-    def balance(self, led: list[Group], now: float) -> None:
+    def balance(self, led: list[Group]) -> None:
         """Give leads back to the preferred nodes."""
         node = self._node
         transfer_count = 0
@@ -225,7 +232,7 @@ class Moves:
             wanted = node.placement.replicas[group.shard]
             if not wanted or wanted[0] == node.id or self.pinned.get(group.shard) == (group.term, wanted):
                 continue
-            is_steady = now - node.changed_at.get(wanted[0], node.started_at) > limits.SHARD_STEADY_MS / 1_000
+            is_steady = node.is_steady(wanted[0])
             if is_steady and group.shard not in self.moving and transfer_count < limits.SHARD_TRANSFERS_MAX:
                 transfer_count += self.hand_over(group, wanted[0])
 

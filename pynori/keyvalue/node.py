@@ -32,6 +32,7 @@ from pynori.runtime.system.rand import Rand
 ENTRY = struct.Struct("<QQQB")  # the head of an entry: term, shard time, call id, kind
 NO_HINT = Hint(0, 0, 0)
 _SYNC_S_MAX = 2.0  # a sync that took longer was one of a full disk, or of a node that stood still
+_LOSS_MEMORY_S = 600.0  # after which the earlier losses of a node's leads no longer count
 _decode_members = msgspec.msgpack.Decoder(Members).decode
 
 
@@ -104,6 +105,20 @@ class Node:
         self.awaited: dict[int, tuple[int, float]] = {}
         self.failure: PynoriError | None = None  # the error that keeps the disk from taking writes
         self.is_leaving = False
+        self.lagging: set[int] = set()  # the shards whose users on this node do not keep up with their logs
+        self.lead_losses: dict[int, tuple[int, float]] = {}  # by raft id: how many were recent, and when the last was
+
+    def note_lost_lead(self, node_id: int) -> None:
+        """Count that a peer has failed while it led a shard."""
+        now = self.loop.time()
+        loss_count, last_at = self.lead_losses.get(node_id, (0, now))
+        self.lead_losses[node_id] = (loss_count + 1 if now - last_at < _LOSS_MEMORY_S else 1, now)
+
+    def is_steady(self, node_id: int) -> bool:
+        """Return whether a node has been up for long enough to get its leads back. Each recent loss doubles that."""
+        loss_count, _ = self.lead_losses.get(node_id, (0, 0.0))
+        steady_s = (limits.SHARD_STEADY_MS << min(loss_count, self.options.steady_doublings_max)) / 1_000
+        return self.loop.time() - self.changed_at.get(node_id, self.started_at) > steady_s
 
     def shards_waiting_for(self, peer: Peer) -> list[int]:
         """Return the shards that wait for the lost files of a peer. Its flags show whether they still can."""

@@ -38,7 +38,7 @@ class Retention:
         total_bytes = sum(sizes.values())
         budget = self._budget(total_bytes)
         is_over_budget = total_bytes > budget
-        share = _fair_share(list(sizes.values()), int(budget * _KEPT_SHARE)) if is_over_budget else total_bytes
+        share = fair_share(list(sizes.values()), int(budget * _KEPT_SHARE)) if is_over_budget else total_bytes
         least_bytes = 0 if options.log_age_ms else share
         candidates = sorted((shard for shard in sizes if sizes[shard] > least_bytes), key=lambda shard: -sizes[shard])
         truncations = 0
@@ -123,7 +123,7 @@ class Retention:
         return stamp
 
 
-def _fair_share(sizes: list[int], budget: int) -> int:
+def fair_share(sizes: list[int], budget: int) -> int:
     """Return the size to which the largest of `sizes` must be cut, so that their sum fits into `budget`."""
     for position, size in enumerate(sorted(sizes)):
         share = budget // (len(sizes) - position)

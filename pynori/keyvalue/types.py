@@ -88,6 +88,7 @@ class HostOptions:
     log_entries_min: int = limits.SHARD_LOG_ENTRIES_MIN
     log_age_ms: int = 0  # at which entries are removed; 0: never
     clock_wait_ms: int = 3_000  # for which the first election after a start waits for the time of day
+    steady_doublings_max: int = 0  # of SHARD_STEADY_MS, for a node that keeps failing while it leads
     # A shard that has lost entries never goes on, because its owner founds another one in its place.
     replaces_lost_shards: bool = False
 

@@ -71,6 +71,7 @@ from pynori.server.sharding import network as shard_network
 from pynori.server.sharding.service import ShardingService
 from pynori.server.strong import copies as strong_copies
 from pynori.server.strong import surroundings as strong_surroundings
+from pynori.server.strong.backlogs import Backlogs
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
 from pynori.server.strong.names import ReservedNames
@@ -255,6 +256,7 @@ class Server:
             self.consistency,
             self.strong_copies,
             self.strong_recovery,
+            Backlogs(self.databases, self.state, self.strong),
             ReservedNames(self.databases, self.state),
             self.cdc_slots,
             self.scrubber,

@@ -44,6 +44,8 @@ class Follower:
         self.write_failure: BaseException | None = None  # of the last agreed commit
         self.own_number = 0  # of an agreed commit that the writer has executed itself, and need not be given
         self.known_number = 0  # the highest number that is known to be agreed
+        self.last_large_number = 0  # of the latest known commit that has parts
+        self._refusal = ""  # why readers do not wait for the writer
         self._database = database
         self._sequence = sequence
         self._host = host
@@ -51,6 +53,7 @@ class Follower:
         self._tasks = Tasks()
         self._unwritten: deque[tuple[int, asyncio.Future[Applied]]] = deque()  # by number
         self._readers: list[asyncio.Future[None]] = []  # that wait for the next round to begin
+        self._round_readers: list[asyncio.Future[None]] = []  # that the running round serves
         self._caller_count = 0  # readers that were waiting when the last round ended
         self._planned_round: asyncio.TimerHandle | None = None
         self._gathered: list[tuple[int, Entry]] = []
@@ -95,10 +98,20 @@ class Follower:
         if self._is_closed:
             raise self._closed_error()
         reader = self._loop.create_future()
+        if self._refusal:
+            reader.set_exception(Unavailable(self._refusal))
+            return reader
         self._readers.append(reader)
         if not self._is_reading:
             self._plan_round()
         return reader
+
+    def refuse_readers(self, reason: str) -> None:
+        """Fail the readers that wait, and all later ones, until this is called without a reason."""
+        self._refusal = reason
+        if reason:
+            _release(self._round_readers, Unavailable(reason))
+            _release(self._readers, Unavailable(reason))
 
     def _plan_round(self) -> None:
         """Begin a round, or wait briefly for the callers of the last one. A round costs more than several reads."""
@@ -131,7 +144,7 @@ class Follower:
                 self._plan_round()
 
     async def _run_round(self) -> None:
-        readers = self._readers
+        readers = self._round_readers = self._readers
         self._readers = []
         try:
             page = await self.catch_up()
@@ -262,6 +275,8 @@ class Follower:
         return decision
 
     async def _fetch_commit(self, number: int, entry: Entry) -> None:
+        if entry.part_count:
+            self.last_large_number = max(self.last_large_number, number)
         if not self._host.has_record(entry.record_index):
             await self._host.wait_for_record(entry.record_index)
         if (body := await self._sequence.read_body(number, entry)) is None:

@@ -44,5 +44,8 @@ class MemberHost:
     def request_copy(self) -> None:
         """Replace the files of this instance by a copy of another one. It is called again until that is done."""
 
+    def note_lag(self, is_lagging: bool) -> None:
+        """Take note that the writer has begun, or has ceased, to lag the agreed commits. It should then not lead."""
+
     def note_head(self, head: Head, position: int) -> None:
         """Take the state of the sequence and the position of this instance, about once a second."""

@@ -79,11 +79,13 @@ class SequenceMachine:
 
     def __init__(self) -> None:
         self.due: dict[int, int] = {}
+        self.backlogs: dict[int, Head] = {}  # by group, the heads of the open replicas that keep commits
         self.listeners: dict[tuple[int, int], Listener] = {}  # by group and epoch
 
     def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None:
         self._engine = engine
         self._disk = disk
+        self.backlogs.clear()
 
     def _state_of(self, group: Group) -> _State:
         if group.state is None:
@@ -94,8 +96,15 @@ class SequenceMachine:
                 Head(0) if head is None else msgspec.msgpack.decode(head, type=Head),
                 None if pending is None else msgspec.msgpack.decode(pending, type=tuple[Pending, Entry]),
             )
+            self._note_backlog(group, group.state.head)
         state: _State = group.state
         return state
+
+    def _note_backlog(self, group: Group, head: Head) -> None:
+        if head.trimmed < head.last_number:
+            self.backlogs[group.shard] = head
+        else:
+            self.backlogs.pop(group.shard, None)
 
     def head_of(self, group_number: int, epoch: int) -> Head | None:
         """Return the head of a sequence as this node's replica has it, which may be old. Raises: EngineError."""
@@ -119,6 +128,7 @@ class SequenceMachine:
             state = group.state = _State(Head(command.epoch))
         is_applied = self._execute(group, state, index, command)
         self._disk.batch.put(group.store, _HEAD_KEY, encode(state.head))
+        self._note_backlog(group, state.head)
         return None if is_applied else REJECTED
 
     def _execute(self, group: Group, state: _State, index: int, command: Command) -> bool:

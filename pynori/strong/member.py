@@ -24,6 +24,7 @@ from pynori.strong.follower import Follower
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.messages import ClaimTurn, End, Entry, Head, Pending
 from pynori.strong.sequence import PART_SIZE_BYTES, CommitSequence
+from pynori.strong.stalls import Pace, StallWatch
 from pynori.strong.turns import Turns, patience_ms
 
 ANNOUNCE_INTERVAL_S: Final = 30.0
@@ -67,6 +68,7 @@ class Member:
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
         self.turns = Turns(database.id)
+        self._stalls = StallWatch(self.follower, sequence.timeout_s, self._follow_pace)
         self._tickets = count(1)
         self._terms: dict[int, _Terms] = {}  # by ticket
         self._deciding: asyncio.Task[None] | None = None  # the latest offer
@@ -89,6 +91,7 @@ class Member:
             self._database.read_barrier = None
             self._database.claim_turn = None
             self.sequence.unlisten()
+            self._stalls.close()
             self._gate.close()
         await self._tasks.cancel()
         await self.follower.close()
@@ -172,6 +175,9 @@ class Member:
     def note_commit(self, number: int, entry: Entry) -> None:
         self.turns.note_commit(entry.author)
         self.follower.known_number = max(self.follower.known_number, number)
+        if entry.part_count:
+            self.follower.last_large_number = number
+        self._stalls.start()
         if self._offered is not None and entry.id == self._offered.id:
             self.follower.own_number = number
             return
@@ -183,6 +189,9 @@ class Member:
     def note_head(self, head: Head, is_pending: bool) -> None:
         with suppress(PynoriError):
             position = self.position
+            self._stalls.best_position = max(head.positions.values(), default=0)
+            if position < self.follower.known_number:
+                self._stalls.start()
             if is_pending:
                 self.follower.catch_up_soon()
             self.follower.catch_up_if_behind(head.last_number)
@@ -190,6 +199,15 @@ class Member:
             if self.follower.is_verified:
                 self._host.note_head(head, position)
                 self._announce_etag_if_due()
+
+    def _follow_pace(self, pace: Pace) -> None:
+        self._host.note_lag(pace is not Pace.CURRENT)
+        database = self._database
+        reason = ""
+        if pace is Pace.STALLED:
+            reason = f"node {database.node_tag} stores no commits of database '{database.name}'. Its disk may hang"
+        self.follower.refuse_readers(reason)
+        database.admission.abandon_writes(reason)
 
     def _announce_etag_if_due(self) -> None:
         """Author an empty commit now and then, which raises the shared entry to this instance's last etag.

@@ -90,7 +90,10 @@ class ClaimTurn(_Message, tag=4):
 
 
 class Report(_Message, tag=5):
-    """Note the position of an instance, and trim what at least `copies_min` of the `instances` have."""
+    """Note the position of an instance, and trim what at least `copies_min` of the `instances` have.
+
+    One without a tag only trims.
+    """
 
     tag: str
     position: int

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from pynori.errors import NoLeader, OutcomeNotKnown, PynoriError, RequestTimeout, Unavailable
+from pynori.errors import DiskFull, NoLeader, OutcomeNotKnown, PynoriError, RequestTimeout, Unavailable
 from pynori.limits import MIB
 from pynori.runtime.system.rand import Rand
 from pynori.strong.messages import (
@@ -178,5 +178,7 @@ class CommitSequence:
             return await self._sequences.call(self._group_number, kind, message)
         except OutcomeNotKnown as error:
             raise OutcomeNotKnown(self._explain_silence()) from error
+        except DiskFull as error:
+            raise DiskFull("too few of the database's voters have free disk space. See /health of each.") from error
         except (NoLeader, RequestTimeout) as error:
             raise NoLeader(self._explain_silence()) from error

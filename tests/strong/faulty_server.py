@@ -1,11 +1,16 @@
 """A server that shows a fault for as long as a test orders it, by a file beside its data directory."""
 
+import asyncio
 import runpy
 import sys
 from contextlib import contextmanager
 from pathlib import Path
 
+from pynori.documents.admission import WriteAdmission
 from pynori.errors import NoLeader, Unavailable
+from pynori.server.strong.copies import StrongCopies
+from pynori.strong.member import Member
+from pynori.strong.sequence import Sequences
 
 
 def running_faulty_cluster(directory, *options):
@@ -36,13 +41,36 @@ def _fail_on_order(owner, method_name, order, error):
     setattr(owner, method_name, run)
 
 
-def _serve():
-    from pynori.server.strong.copies import StrongCopies
-    from pynori.strong.sequence import Sequences
+def _hang_on_order(order):
+    """Withhold the agreed commits from the writer, and the verdicts on its own, as if its disk did not return."""
+    submit_agreed = WriteAdmission.submit_agreed
+    append = Member._append
 
+    async def wait_for_disk():
+        while order.exists():
+            await asyncio.sleep(0.05)
+
+    async def submit_later(*arguments):
+        await wait_for_disk()
+        return await submit_agreed(*arguments)
+
+    def submit(*arguments):
+        return asyncio.ensure_future(submit_later(*arguments)) if order.exists() else submit_agreed(*arguments)
+
+    async def append_and_hang(*arguments):
+        is_agreed = await append(*arguments)
+        await wait_for_disk()
+        return is_agreed
+
+    WriteAdmission.submit_agreed = submit
+    Member._append = append_and_hang
+
+
+def _serve():
     order = Path(sys.argv[sys.argv.index("--data-dir") + 1]).with_suffix
     _fail_on_order(Sequences, "call", order(".cut-off"), NoLeader("no leader"))
     _fail_on_order(StrongCopies, "_copy_from", order(".no-copy"), Unavailable("no copy"))
+    _hang_on_order(order(".hung-disk"))
     runpy.run_module("pynori", run_name="__main__")
 
 

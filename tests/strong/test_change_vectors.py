@@ -2,6 +2,7 @@
 
 import os
 import struct
+from itertools import pairwise
 
 from pynori_core.documents import compare_vectors, format_database_id
 from pynori_core.writer import STRONG_ENTRY
@@ -23,7 +24,7 @@ def test_each_author_continues_the_one_entry(run):
     async def steps(group):
         vectors = [(await node.database.put("users/1", b"{}")).change_vector for node in group * 2]
         assert {id for vector in vectors for id in counts_of(vector)} == {shared_id(group[0].database)}
-        assert {compare_vectors(later, earlier) for earlier, later in zip(vectors, vectors[1:])} == {"newer"}
+        assert {compare_vectors(later, earlier) for earlier, later in pairwise(vectors)} == {"newer"}
 
     run(steps)
 

@@ -2,13 +2,15 @@
 
 import io
 import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 import ravendb
 from ravendb.exceptions.raven_exceptions import RavenException
 
-from tests.sharding.databases import put
+import pynori
+from tests.sharding.databases import Endpoint, put
 from tests.strong.clusters import PYTHON_CLIENT, strong_database
 from tests.strong.faulty_server import fault, running_faulty_cluster
 from tests.strong.operations import documents_of
@@ -70,3 +72,29 @@ def test_a_member_that_lacks_its_copy_relays_streamed_writes(cluster):
         for name in ("plain", "saved"):
             assert database.send("GET", "/attachments", id="things/1", name=name).body == PHOTO
         assert documents_of(database).keys() == {"things/1", "things/2"}
+
+
+def test_no_request_waits_for_a_leader_whose_disk_hangs(cluster, db):
+    first, second, _ = (db.through(node) for node in cluster.nodes)
+
+    def leader():
+        return db.server.ask("GET", "/admin/databases/consistency", name=db.name)["Leader"]
+
+    wait_until(lambda: second.save(put("things/", {}))[0]["@id"].endswith("-A"))
+    with pynori.open(f"{first.url}/{db.name}") as client, ThreadPoolExecutor(2) as pool:
+        client.put("counters/1", {"n": 0})
+        with fault(cluster.nodes[0], "hung-disk"):
+            body = {"Commands": [put("things/hung", {})]}
+            writes = [pool.submit(view.send, "POST", "/bulk_docs", body) for view in (first, second)]
+            wait_until(lambda: second.load("things/hung"))
+            client.put("counters/1", {"n": 1})
+            assert client.get("counters/1")["n"] == 1
+            assert {write.result().headers["Pynori-Error"] for write in writes} == {"outcome_not_known"}
+            assert leader() != "A"
+            topology = Endpoint(second.url).ask("GET", "/topology", name=db.name)
+            assert topology["Nodes"][0]["ClusterTag"] != "A"
+            refusal = first.send("GET", "/docs", id="things/hung")
+            assert (refusal.status, "disk may hang" in refusal.json["Message"]) == (503, True)
+            second.save(put("things/meanwhile", {}))
+    assert "things/meanwhile" in documents_of(first)
+    wait_until(lambda: leader() == "A")

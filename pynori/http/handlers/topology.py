@@ -86,11 +86,15 @@ def database(request: Request) -> Response:
 
 
 def _put_leader_first(request: Request, name: str, nodes: list[dict[str, Any]]) -> None:
-    """Reorder the nodes while the first is down. Otherwise it leads or soon will, and clients keep the list."""
+    """Reorder the nodes while the first is down or unfit.
+
+    Otherwise it leads or soon will, and clients keep the list.
+    """
     opened, _ = request.server.databases.look_up(to_lower(name))
     if opened is None or opened.strong is None or not nodes:
         return
-    if not request.server.sharding.network.is_reachable(nodes[0]["ClusterTag"]):
+    first_tag = nodes[0]["ClusterTag"]
+    if not request.server.sharding.network.is_reachable(first_tag) or opened.strong.is_held_back(first_tag):
         leader_tag = opened.strong.leader_tag
         nodes.sort(key=lambda node: node["ClusterTag"] != leader_tag)
 

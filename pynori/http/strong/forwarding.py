@@ -58,22 +58,28 @@ def at_leader(
     request: Request, instance: StrongInstance, run_here: Callable[[], Reply], may_repeat: bool = False
 ) -> Reply:
     """Return the leader's response, or else that of `run_here`. With `may_repeat`, running twice does no harm."""
-    return at_node(request, instance, instance.leader_tag, run_here, may_repeat)
+    target = find_target(request, instance.leader_tag)
+    return run_here() if target is None else _forward(request, instance, target, run_here, may_repeat, is_short=True)
 
 
 def at_node(
     request: Request, instance: StrongInstance, tag: str, run_here: Callable[[], Reply], may_repeat: bool
 ) -> Reply:
-    """As `at_leader`, for the member on any node."""
+    """As `at_leader`, for the member on any node, and for a request that may take any time."""
     target = find_target(request, tag)
-    return run_here() if target is None else _forward(request, instance, target, run_here, may_repeat)
+    return run_here() if target is None else _forward(request, instance, target, run_here, may_repeat, is_short=False)
 
 
 async def _forward(
-    request: Request, instance: StrongInstance, target: Instance, run_here: Callable[[], Reply], may_repeat: bool
+    request: Request,
+    instance: StrongInstance,
+    target: Instance,
+    run_here: Callable[[], Reply],
+    may_repeat: bool,
+    is_short: bool,
 ) -> Answer:
     try:
-        return await _send(request, instance, target)
+        return await _send(request, instance, target, is_short)
     except NoResponse as error:
         if not may_repeat:
             raise _unknown_outcome(target, error) from error
@@ -96,18 +102,19 @@ def find_relay(request: Request, instance: StrongInstance) -> Instance | None:
 async def relay(request: Request, instance: StrongInstance, target: Instance) -> Answer:
     """Pass a request on while its body arrives. A refusal is final, since the body can be read only once."""
     try:
-        return await _send(request, instance, target)
+        return await _send(request, instance, target, is_short=False)
     except NoResponse as error:
         raise _unknown_outcome(target, error) from error
 
 
-async def _send(request: Request, instance: StrongInstance, target: Instance) -> Answer:
+async def _send(request: Request, instance: StrongInstance, target: Instance, is_short: bool) -> Answer:
     caller = _encode_caller(request.caller, target.name)
     arguments = (request.method, request.path, request.query_text, request.fields, caller, request.body)
     pieces = None if request.stream is None else pieces_of(request.stream)
     network = request.server.sharding.network
     call = network.send_unwatched(target, _REQUEST_CALL, arguments, pieces)
-    return response_of(await network.silences.watch(call, target.node, instance))
+    watch = network.silences.watch_leader if is_short else network.silences.watch
+    return response_of(await watch(call, target.node, instance))
 
 
 def _unknown_outcome(target: Instance, error: NoResponse) -> OutcomeNotKnown:

@@ -9,6 +9,7 @@ loss if there is a note, and has never held a vote if there is none and the clus
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,7 @@ from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import strong, topology
 from pynori.cluster.recovery.file_age import FileAge
+from pynori.config import Settings
 from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
@@ -33,6 +35,17 @@ from pynori.server.strong.surroundings import OPERATION, Surroundings
 from pynori.server.strong.voter_reports import VoterReports
 
 _LOGS_SIZE_BYTES: Final = 64 * limits.MIB  # The state machine keeps what an instance lacks, so logs can be short.
+_STEADY_DOUBLINGS_MAX: Final = 6  # Each change of the leader pauses all writes to a database.
+# Journals and garbage take about ten times the size of a memory table, so a small disk gets small tables.
+_FLUSH_SPACE_SHARE: Final = 64
+_FLUSH_MEGABYTES: Final = range(4, 64)  # The end is the default.
+
+
+def _settings_for(settings: Settings, spare_bytes: int | None) -> Settings:
+    if spare_bytes is None or settings.lsm_flush_megabytes or settings.lsm_memory_megabytes:
+        return settings
+    megabytes = max(_FLUSH_MEGABYTES.start, spare_bytes // _FLUSH_SPACE_SHARE // limits.MIB)
+    return replace(settings, lsm_flush_megabytes=megabytes) if megabytes in _FLUSH_MEGABYTES else settings
 
 
 class Hosting:
@@ -54,6 +67,7 @@ class Hosting:
             options=HostOptions(
                 election_ms=around.settings.election_timeout_ms,
                 log_size_bytes=_LOGS_SIZE_BYTES,
+                steady_doublings_max=_STEADY_DOUBLINGS_MAX,
                 replaces_lost_shards=True,
             ),
             machine=around.sequences.machine,
@@ -73,16 +87,17 @@ class Hosting:
         self._stop_lost_groups()
 
     @classmethod
-    async def open(cls, around: Surroundings, may_be_snapshot: bool) -> Hosting:
+    async def open(cls, around: Surroundings, may_be_snapshot: bool, spare_bytes: int | None) -> Hosting:
         """Open the logs, and start the host. Raises PynoriError, EngineError or OSError.
 
         `may_be_snapshot` says that the machine has rebooted, perhaps from an image that is older than the folder.
+        `spare_bytes` is the free space above the level at which writes are refused, if that is known.
         """
         driver = around.state.driver
         node_id = driver.node_id
         folder = None if around.directory is None else folder_of(around.directory, node_id, strong.GROUPS_MAX)
         note = None if folder is None else folder.parent.with_name(SYSTEM) / f"strong-logs-{node_id:014x}"
-        open_files = partial(open_disk, folder, around.key, around.settings)
+        open_files = partial(open_disk, folder, around.key, _settings_for(around.settings, spare_bytes))
         was_used = any(path is not None and filesystem.exists(path) for path in (note, folder))
         disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, was_used, driver.is_alone)
         if may_be_snapshot and not was_used and age is FileAge.CURRENT:

@@ -64,6 +64,7 @@ class StrongService(Service):
         self._vanished: Hosting | None = None  # whose files are gone
         self._fetch_copy: Callable[[str], None] = lambda name: None
         self._disk_space: Callable[[], DiskSpace | None] = lambda: None
+        self._enforce_budget: Callable[[int | None], None] = lambda spare_bytes: None
         self._failure: Problem | None = None
         self._changed = asyncio.Event()
         self._switching = asyncio.Lock()
@@ -119,8 +120,15 @@ class StrongService(Service):
     def register_disk(self, disk_space: Callable[[], DiskSpace | None]) -> None:
         self._disk_space = disk_space
 
+    def register_budget(self, enforce_budget: Callable[[int | None], None]) -> None:
+        self._enforce_budget = enforce_budget
+
     def request_copy(self, name: str) -> None:
         self._fetch_copy(name)
+
+    def note_lag(self, group_number: int, is_lagging: bool) -> None:
+        if self.host is not None:
+            self.host.note_lag(group_number, is_lagging)
 
     async def ask_members(self, group_number: int, timeout_ms: float = 0) -> Members | None:
         """Return the members of a group as a majority confirms them, or None if none does."""
@@ -243,7 +251,7 @@ class StrongService(Service):
         from pynori.server.strong.hosting import Hosting  # A node without strong databases starts sooner.
 
         try:
-            self.hosting = await Hosting.open(self._around, self._may_be_snapshot())
+            self.hosting = await Hosting.open(self._around, self._may_be_snapshot(), self._spare_bytes())
         except (PynoriError, EngineError, OSError) as error:
             self._note_failure(error)
             return
@@ -257,6 +265,10 @@ class StrongService(Service):
         self._failure = Problem("strong-logs", text, severity=Severity.CRITICAL)
         log.error("replication", text)
 
+    def _spare_bytes(self) -> int | None:
+        space = self._disk_space()
+        return None if space is None else max(0, space.free_bytes - space.refuse_bytes)
+
     async def _watch_files(self, hosting: Hosting) -> None:
         """Tell a host of its free space, and act on the loss of its files, for as long as it is open."""
         host = hosting.host
@@ -267,6 +279,7 @@ class StrongService(Service):
                 if space.refuses != was_full:
                     was_full = space.refuses
                     host.refuse_writes(f"the disk of node {self._state.node_tag} is nearly full" if was_full else "")
+            self._enforce_budget(self._spare_bytes())
             with suppress(PynoriError, OSError):
                 if host.waits_for_files() and not all(entry["database"] for entry in self.table.entries.values()):
                     await self._state.driver.propose("strong.abandon", {})  # Nobody would recover an unused group.

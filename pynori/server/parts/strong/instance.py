@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from pynori_core.base import EngineError
 
-from pynori import limits
 from pynori.cluster.model import sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState, pending_commits
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from pynori.keyvalue.host import Host
 
 _OUTPUT_RETRY_S = 1.0
+_ANY_SIZE_BYTES = 1 << 62  # The node limits the backlogs of all its databases together.
 
 
 class StrongNode(Protocol):
@@ -48,6 +48,8 @@ class StrongNode(Protocol):
 
     def request_copy(self, name: str) -> None: ...
 
+    def note_lag(self, group_number: int, is_lagging: bool) -> None: ...
+
 
 def issuer_of(record: Record) -> str:
     """Return the issuer of a strong group's request ids, or "" for any other group."""
@@ -55,6 +57,15 @@ def issuer_of(record: Record) -> str:
         return ""
     is_shard = sharding.SEPARATOR in record["DatabaseName"]
     return shared_ids.issuer_of(sequence.epoch, sequence.group_number if is_shard else 0)
+
+
+def report_of(
+    group: Topology, state: ClusterState, epoch: int, tag: str, position: int, backlog_bytes_max: int
+) -> Report:
+    """Return a report that lets a sequence trim only what a majority of its voters have in their instances."""
+    instances = strong.staying_instances(group)
+    majority = topology.quorum(len(strong.wanted_voter_tags(group, state.topology)))
+    return Report(epoch, tag, position, instances, min(majority, len(instances)), backlog_bytes_max)
 
 
 class StrongInstance(Part, MemberHost):
@@ -151,6 +162,12 @@ class StrongInstance(Part, MemberHost):
         host = self._node.host
         return "" if host is None else topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
 
+    def is_held_back(self, tag: str) -> bool:
+        """Return whether a node is kept from leading, because it has failed lately or is unfit."""
+        host = self._node.host
+        node = topology.nodes(self._state.topology).get(tag)
+        return host is not None and node is not None and host.is_held_back(node["id"])
+
     @property
     def shard(self) -> StrongShard | None:
         """What connects this instance to the other shards, if it is one."""
@@ -213,6 +230,9 @@ class StrongInstance(Part, MemberHost):
         self._on_activity()
         self._node.request_copy(self._database.name)
 
+    def note_lag(self, is_lagging: bool) -> None:
+        self._node.note_lag(self.sequence.group_number, is_lagging)
+
     def note_head(self, head: Head, position: int) -> None:
         """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
         self._fences.note_position(position)
@@ -225,9 +245,7 @@ class StrongInstance(Part, MemberHost):
         instances = strong.staying_instances(self._topology)
         if tag not in instances or (head.positions.get(tag) == position and head.positions.keys() == set(instances)):
             return
-        majority = topology.quorum(len(strong.wanted_voter_tags(self._topology, self._state.topology)))
-        copies_min = min(majority, len(instances))
-        report = Report(head.epoch, tag, position, instances, copies_min, limits.STRONG_BACKLOG_SIZE_BYTES_MAX)
+        report = report_of(self._topology, self._state, head.epoch, tag, position, _ANY_SIZE_BYTES)
         self._is_reporting = True
         self._tasks.start(f"position of {self._database.name}", self._send_report(report))
 
