@@ -426,8 +426,8 @@ OPTIONS: tuple[Option, ...] = (
         SWITCH,
         ("trust-power-cuts",),
         "When a majority of the members have rebooted together and another node is missing, they trust their files "
-        "after 5 seconds. Turn it off where machines are restored from snapshots: they then wait for two minutes, and "
-        "their databases take new ids.",
+        "after 5 seconds. So does one node at once, if a running member vouches for it. Turn it off where machines are "
+        "restored from snapshots: they then wait for two minutes, and their databases take new ids.",
     ),
     Option(
         "Cluster.TimeBeforeRotatingPreferredNodeInSec",

@@ -2,10 +2,11 @@
 
 import pytest
 
-from pynori.errors import OperationFailed, Unavailable
+from pynori.errors import OperationFailed
 from pynori.server import health
 from tests.robustness.simulation import requests
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
+from tests.robustness.simulation.stories import Exchange
 from tests.strong.clusters import STRONG
 
 
@@ -47,6 +48,14 @@ def remove(cluster, tag):
     cluster.run(cluster.request("DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true"))
 
 
+async def send_on_node(node, request):
+    transport, exchange = await node.loop.create_connection(Exchange, node.name, 8080)
+    transport.write(request)
+    response = await exchange.ended
+    transport.abort()
+    return response
+
+
 def readiness(cluster):
     return [health.ready(node.server)[0] for node in cluster.nodes]
 
@@ -84,15 +93,17 @@ def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(cluste
 
 
 @pytest.mark.parametrize("hard", [False, True])
-def test_a_name_does_not_become_strong_beside_a_deleted_eventual_instance(cluster, hard):
+def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster, hard):
     create(cluster, "BC", settings={})
     cut_off(cluster, cluster.nodes[2])
     cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
-    with pytest.raises(Unavailable, match="node C does not respond, and may still take writes"):
-        create(cluster, "A")
-    reconnect(cluster)
     create(cluster, "A")
     assert cluster.nodes[0].find(NAME).strong
+    etag = cluster.nodes[0].server.state.shapes.database_topology(NAME, "", {})["Etag"]
+    head = f"PUT /databases/{NAME}/docs?id=1 HTTP/1.1\r\nHost: localhost\r\nTopology-Etag: {etag}\r\n"
+    assert cluster.run(send_on_node(cluster.nodes[2], f"{head}Content-Length: 2\r\n\r\n{{}}".encode())).status == 503
+    reconnect(cluster)
+    advance_until(cluster, lambda: not cluster.nodes[2].server.databases.open_databases())
 
 
 def test_a_minority_does_not_keep_a_name(cluster):

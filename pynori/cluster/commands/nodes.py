@@ -17,6 +17,10 @@ def bootstrap(view: View, fields: Fields, index: int) -> None:
     view.put(*topology.KEY, fields["topology"])
 
 
+def mark(view: View, fields: Fields, index: int) -> None:
+    """Change nothing. The entry only dates the files that have it (`recovery/absences.py`)."""
+
+
 def put_node(view: View, fields: Fields, index: int) -> None:
     """Replace a node's entry in the topology. An unknown tag is ignored. fields: tag, node."""
     known = view.get(*topology.KEY)

@@ -100,6 +100,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("certificate.edit", 1, certificates.edit),
         Command("certificate.delete", 1, certificates.delete),
         Command("cluster.bootstrap", 1, nodes.bootstrap),
+        Command("cluster.mark", 1, nodes.mark),
         Command("cluster.node", 1, nodes.put_node),
         Command("client_configuration.put", 1, configuration.put_client_configuration),
         Command("compare_exchange.put", 2, compare_exchange.put),

@@ -31,3 +31,8 @@ class PowerCut:
         has_majority_rebooted = len(self._rebooted_nodes & voters) >= quorum(len(voters))
         if self._is_trusted and has_majority_rebooted:
             self.trust_files_at = min(self.trust_files_at, now + limits.POWER_CUT_WAIT_MS / 1_000)
+
+    def note_vouched(self, now: float) -> None:
+        """End the wait, because a voter that has kept running vouches for this node's files (`absences.py`)."""
+        if self._is_trusted:
+            self.trust_files_at = min(self.trust_files_at, now)

@@ -21,6 +21,7 @@ from pynori.cluster.commands import cdc_slots
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.task_definitions import all_tasks
+from pynori.cluster.recovery.absences import Absences, Mark
 from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.copy_hold import CopyHold
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
@@ -45,6 +46,7 @@ class _PeerHello(msgspec.Struct):
     log: tuple[int, int, int]  # its term, and the term and index of its last entry
     voters: set[int]  # the raft ids of the nodes that vote or are to be promoted, as far as it knows
     rebooted: bool = False  # its `has_just_rebooted`
+    absent: list[Mark] = []
 
 
 class _HighWaters:
@@ -66,11 +68,13 @@ class StateRecovery:
         self._folder_lock = asyncio.Lock()  # held while the mark or the notes are written
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
+        self._named_voters: set[int] = set()  # by the peers, since old files may lack some
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
         self.only_voter = OnlyVoterCheck(node, folder)
         self.copy_hold = CopyHold(folder)
         self.power_cut = PowerCut(trusts_power_cuts)
+        self.absences = Absences(node, tasks)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
         self.incarnations = Incarnations(node, self.peers, rand)
 
@@ -82,6 +86,7 @@ class StateRecovery:
             return
         await self.peers.load()
         driver = self._node.driver
+        self.absences.log_at_start = driver.position[1:]
         owner = str(driver.node_id)
         evidence = await asyncio.to_thread(gather_evidence, self._folder, owner)
         self._high_waters = _HighWaters(self._folder, driver.node_id)
@@ -194,8 +199,18 @@ class StateRecovery:
         term, last_term, last_index = peer.log
         guard.hear(peer.id, term, (last_term, last_index))
         guard.hear_voters(peer.id, peer.voters)
+        self._named_voters |= peer.voters
         if peer.rebooted and self.has_just_rebooted():
             self._note_common_reboot(peer.id)
+        self.absences.hear(peer.id, peer.absent)
+        self._trust_files_if_vouched()
+
+    def _trust_files_if_vouched(self) -> None:
+        driver = self._node.driver
+        other_voters = (driver.membership.voters | self._named_voters) - {driver.node_id}
+        if self._age is FileAge.REBOOTED and self.absences.is_vouched_for(other_voters):
+            self.power_cut.note_vouched(_now())
+            driver.guard.shorten_wait(self.power_cut.trust_files_at)
 
     def has_just_rebooted(self) -> bool:
         """Return whether the machine has rebooted, nothing proves a rollback, and no leader has been seen since."""
@@ -210,7 +225,7 @@ class StateRecovery:
         driver.guard.shorten_wait(self.power_cut.trust_files_at)
 
     def power_cut_wait_ms(self) -> float:
-        """Return how much longer the stores of this node wait for missing nodes after a power cut.
+        """Return how much longer the stores of this node wait for missing nodes after a power cut, or once vouched for.
 
         The result is infinite if that rule does not apply: no power cut is assumed, no node is missing, or the files
         are known to be old.

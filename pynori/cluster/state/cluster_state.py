@@ -242,6 +242,7 @@ class ClusterState(Replica):
         driver.transport.on_removed = self._handle_removal_notice
         driver.transport.check_ages = self.recovery.check_hello
         driver.transport.on_missed_milestone = self.recovery.only_voter.hear_milestone
+        driver.transport.on_change = self.recovery.absences.note_channel
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         self.recovery.peers.use_node_id(driver.node_id)
@@ -270,6 +271,7 @@ class ClusterState(Replica):
             "log": self.driver.position,
             "voters": self._voters(),
             "rebooted": self.recovery.has_just_rebooted(),
+            "absent": self.recovery.absences.marks(),
             "held": self.recovery.copy_hold.is_active,
             **self.recovery.only_voter.hello_fields(),
             **self.recovery.incarnations.hello_fields(),

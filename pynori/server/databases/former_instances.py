@@ -1,7 +1,11 @@
 """Waits for the nodes that may not know that their instance of a name is deleted.
 
-**Invariant:** a name becomes strong, by a creation or a conversion, only when no node can still serve an eventually
-consistent instance of it. That would acknowledge writes which the strong database never gets.
+**Invariant:** a database is converted to strong only when no node can still serve an eventually consistent instance of
+it. That would acknowledge writes which the strong database never gets.
+
+A new database has a new id, and shares no writes with a deleted one of its name. It waits only for the nodes that
+respond. A node that is away refuses the clients of the new database, since it lacks the topology that they
+have seen.
 """
 
 from __future__ import annotations
@@ -26,11 +30,15 @@ _POLLS_MAX: Final = 500  # The caller has given up by then.
 async def wait_for_former_instances(state: ClusterState, network: Network, name: str) -> None:
     """Return when each node has closed its deleted instance of a name. `state` must be current. Raises Unavailable."""
 
+    is_new = not state.records.has(name)
+
     async def ask(tag: str) -> None:
         try:
             async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
                 await network.send(Instance(tag, name, ""), CALL, (state.raft_index,))
         except (PynoriError, TimeoutError) as error:
+            if is_new:
+                return
             raise Unavailable(
                 f"node {tag} does not respond, and may still take writes for a deleted instance of '{name}'. Start "
                 "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
@@ -39,6 +47,8 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
     holders = state.files.former_holders(name)
     if sharding.KEPT_SHARDS + to_lower(name) in state.tables["cluster"]:
         holders.update(topology.nodes(state.topology))  # Any later database of the name erases where the shards were.
+    if is_new:
+        holders.difference_update(state.away())
     await together(map(ask, sorted(holders)))
 
 
