@@ -149,7 +149,6 @@ nav:
           - restore-rules.md
           - sharding-rules.md
           - sharding-features.md
-          - eventual-shards.md
       - Languages:
           - RQL grammar: repository/pynori/rql/GRAMMAR.md
           - csharp.md

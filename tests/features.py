@@ -8,7 +8,7 @@ SIMULATION = "tests/robustness/simulation"
 
 FEATURES = {
     "strong databases": "tests/strong/test_members.py::test_writers_on_all_members_lose_no_update",
-    "a two-phase commit": f"{SHARDING}/test_coordinator.py::test_a_decision_is_erased_once_all_parts_are_written",
+    "a two-phase commit": f"{SHARDING}/test_strong_batches.py::test_successors_repeat_the_results_of_all_shards",
     "a resharding in the simulation": f"{SIMULATION}/test_sharding.py::test_no_request_fails_during_reshardings",
     "a batch over real shards": f"{SHARDING}/test_writes.py::test_a_batch_gives_the_results_of_an_unsharded_one",
     "queries of shards": f"{SHARDING}/test_queries.py::test_a_write_to_any_shard_ends_the_caching_of_a_query",

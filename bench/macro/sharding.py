@@ -31,7 +31,6 @@ from pynori_core.documents import id_bucket
 from replay import Replay, http_request
 
 import pynori
-from pynori.documents.wire import PREFERRED_FIELD
 
 DOCUMENT_COUNT = 20_000
 BATCHED_DOCUMENT_COUNT = 200_000
@@ -294,15 +293,12 @@ def saturated(
     if len(servers) == 1:
         return replayed(servers, "shop", request, ids, options)
 
-    def direct_request(name: str, id: str) -> bytes:
-        return request(name, id).replace(b"\r\n", f"\r\n{PREFERRED_FIELD}: true\r\n".encode(), 1)
-
     measures = []
     for shard in fetch("GET", f"{next(iter(servers))}/topology?name=shop&shards=true")["Shards"]:
         ((start, end),) = shard["Buckets"]
         own_ids = [id for id in ids if start <= id_bucket(id) < end]
         node = {shard["Url"]: servers[shard["Url"]]}
-        measures.append(replayed(node, shard["Name"], direct_request, own_ids, options))
+        measures.append(replayed(node, shard["Name"], request, own_ids, options))
     return lambda: max(measure() for measure in measures) / len(measures)
 
 

@@ -36,10 +36,6 @@ class ConflictVersion(NamedTuple):
 class Holdings:
     """The documents of one instance. Its methods block, and raise PynoriError."""
 
-    # Whether a failover can lose a part of the last commit and keep the rest. That is possible only with several
-    # shards. An unsharded database loses all of a commit or nothing.
-    can_lose_parts = False
-
     def __init__(self, database: Database) -> None:
         self.database = database
         self.interrupt = Interrupt()  # Set to stop the run that uses this object.

@@ -166,7 +166,7 @@ class Loader:
             return True
         if (root.collection, key) not in writer.inherited:
             return False
-        if not writer.holdings.can_lose_parts and all(table.is_unique for table in root.walk()):
+        if all(table.is_unique for table in root.walk()):
             return True
         # Here the state also lists the documents of ordinary deletions, so only a missing document shows a loss.
         try:
@@ -330,8 +330,7 @@ class Loader:
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
-        # If a part of a commit can be lost, the state must list the commit's keys, which only `Writer.write` does.
-        is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts
+        is_plain = plain.is_plain(table)
         has_census = _needs_census(table) and writer.holdings.count(f"{table.collection}/", 1) > 0
         if has_census:
             for member in table.walk():

@@ -227,21 +227,14 @@ class Writer:
     ) -> concurrent.futures.Future[int]:
         """Start to commit a batch with the present state. Pass the result to `finish` before the next commit begins."""
         self._report(self._reported | self.failures)  # a failure is stored before the state passes its row
-        return self._start(self._commit(batch, uploads, self._state_with(changes).json()))
+        return self._start(self._commit(batch, uploads, self._state_with_postponed().json()))
 
-    def _state_with(self, changes: Sequence[Change]) -> State:
-        """Return the state to store together with these changes.
-
-        If a failover can lose a part of the commit, the state also lists the changed documents as due for a refresh, so
-        that the next run reads them from the source again. It always lists the postponed documents in that way.
-        """
-        due = list(self.postponed)
-        if self.holdings.can_lose_parts:
-            keys = ((change.table.collection, _root_key(change)) for change in changes)
-            due += [(collection, key) for collection, key in keys if key is not None]
-        if not due:
+    def _state_with_postponed(self) -> State:
+        """Return the state to store with a commit. It lists the postponed documents as due for a refresh."""
+        if not self.postponed:
             return self.state
-        return msgspec.structs.replace(self.state, refreshing=list(dict.fromkeys([*self.state.refreshing, *due])))
+        refreshing = list(dict.fromkeys([*self.state.refreshing, *self.postponed]))
+        return msgspec.structs.replace(self.state, refreshing=refreshing)
 
     def finish(self, commit: concurrent.futures.Future[int]) -> None:
         """Wait for a commit that `begin` has started, and report the progress."""

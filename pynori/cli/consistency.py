@@ -138,8 +138,7 @@ def say_choice(client: HttpClient, name: str) -> None:
     database = client.get_json(with_query("/databases", name=name))
     conversion = format_group_command("consistency", name, "strong")
     if database.get("IsConverting"):
-        cause = "it follows a deleted database" if database.get("IsSharded") else "it takes over kept files"
-        say(f"{cause}, and is not strong yet. To wait: {conversion}")
+        say(f"it takes over kept files, and is not strong yet. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
         say(_STRONG_MEANING)
         if database.get("HasFailover") is False and len(database["NodesTopology"]["Members"]) > 1:

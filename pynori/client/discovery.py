@@ -57,7 +57,6 @@ class Topology(msgspec.Struct, rename="pascal"):
     etag: int
     shards: list[ListedShard] = []
     consistency: str = ""
-    has_strong_shards: bool = False
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
     cluster_id: str = ""
 
@@ -164,7 +163,7 @@ class Discovery:
         topology = self._ask_within(node, timeout_ms)
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
-        is_strong = topology.is_strong or topology.has_strong_shards
+        is_strong = topology.is_strong or bool(topology.shards)
         if self._options.consistency == "strong" and len(topology.nodes) > 1 and not is_strong:
             raise InvalidArgument(
                 f"consistency='strong' needs a strong database, but '{self._name}' is eventually consistent on "

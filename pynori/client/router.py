@@ -35,7 +35,6 @@ from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.sharding import Shard, ShardTable
 from pynori.documents.wire import (
-    PREFERRED_FIELD,
     READ_CONSISTENCY_FIELD,
     STAMP_FIELD,
     TICKET_FIELD,
@@ -142,7 +141,7 @@ class Router:
             try:
                 return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
             except UnknownOutcome as error:  # The node has forwarded it to a member that it now avoids.
-                if is_once or not self.is_strong or self._shards is None:
+                if is_once or not self.is_sharded:
                     raise
                 in_doubt.append(str(error))
             return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
@@ -212,7 +211,7 @@ class Router:
         if shard.node is not node or call.may_span_shards:
             return None
         path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
-        reply = self.exchange(node, msgspec.structs.replace(call, path=path), {**fields, PREFERRED_FIELD: "true"})
+        reply = self.exchange(node, msgspec.structs.replace(call, path=path), fields)
         if reply.status not in REFUSED and reply.fields.get(CODE_FIELD.lower()) != WrongShard.code:
             return reply
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):
@@ -274,8 +273,7 @@ class Router:
         if reply.status < 300 and (call.tells_ticket or (ticket and is_strong_ticket(ticket))):
             (self.shard_of(call.document_id) or node).ticket = ticket
             with self._lock:
-                if ticket or self._shards is None:  # A sharded database as a whole may issue none.
-                    self.is_strong = is_strong_ticket(ticket)
+                self.is_strong = self.is_sharded or is_strong_ticket(ticket)
         try:
             if "refresh-topology" in head or reply.status == 410:
                 self._refresh(node)
@@ -303,7 +301,7 @@ class Router:
                 nodes[-1].cluster_id = self._discovery.cluster_id
             self.nodes, self._topology_etag = nodes, topology.etag
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
-            self.is_strong = topology.is_strong or topology.has_strong_shards
+            self.is_strong = topology.is_strong or bool(topology.shards)
             self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None

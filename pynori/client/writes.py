@@ -430,7 +430,7 @@ def _post_once(
 
     def call_for(node: Node) -> Call:
         ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
-        if needs_strong and not is_strong_ticket(ticket):
+        if needs_strong and not (router.is_sharded or is_strong_ticket(ticket)):
             raise NotStrong
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)

@@ -418,6 +418,11 @@ class WriteAdmission:
         return self._writer.open_gate()
 
     @with_our_errors
+    def enforce_locks(self, enforces: bool) -> None:
+        """Set whether the writer refuses what the locks of a shard cover, also while it has no gate."""
+        self._writer.enforce_locks(enforces)
+
+    @with_our_errors
     def remove_gate(self) -> None:
         self._writer.remove_gate()
         self._gated_writes = None

@@ -61,9 +61,6 @@ class Neighbours(Protocol):
         """A function that tells whether this shard holds an id. Its results never change. Any thread may call it."""
 
     @property
-    def is_strong(self) -> bool: ...
-
-    @property
     def imports(self) -> ShardImports:
         """The calls that only imports make."""
 
@@ -138,7 +135,6 @@ class DeferredReads:
 
     def __init__(self, neighbours: Neighbours) -> None:
         self.holds = neighbours.holds
-        self.are_checked = neighbours.is_strong  # Whether the extensions that were read are compared at the commit.
         self._neighbours = neighbours
         self._documents: dict[bytes | str, Fetched] = {}  # by `_key`, so that each spelling of an id reads the same
         self._results: dict[str, bytes] = {}  # by question

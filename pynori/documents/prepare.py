@@ -369,8 +369,8 @@ class Preparer:
 
     @property
     def _confirms_all_reads(self) -> bool:
-        """Whether that goes for requests without a write too. In a strong shard, they may have seen half of a batch."""
-        return self._database.neighbours is not None and self._database.neighbours.is_strong
+        """Whether that goes for requests without a write too. In a shard, they may have seen half of a batch."""
+        return self._database.neighbours is not None
 
     async def _confirm_reads(self, request: PatchRequest, view: PreparedView) -> None:
         """Raise _OutdatedRead unless the documents that a failed request has read are unchanged and not locked."""

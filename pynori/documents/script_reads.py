@@ -87,7 +87,7 @@ class ScriptReads:
         foreign = self._view.foreign
         if foreign is None or foreign.holds(id):
             return ANSWERS[topic](snapshot, id, *values), _last_etag(snapshot)
-        if not foreign.are_checked or topic not in _KINDS_BY_TOPIC:
+        if topic not in _KINDS_BY_TOPIC:
             return foreign.ask(topic, id, *values), None
         result, digest = foreign.ask(WITH_DIGEST, id, _KINDS_BY_TOPIC[topic], topic, *values) or (None, None)
         return result, digest
@@ -118,7 +118,7 @@ def _last_etag(snapshot: DocumentSnapshot) -> int:
 
 def read_checks(database: PreparedDatabase, view: PreparedView) -> list[ReadCheck]:
     """Return the checks for the extensions that a prepared request has read, except the counters that have guards."""
-    if database.read_barrier is None and not database.may_become_strong:
+    if database.read_barrier is None and not database.may_become_strong and database.neighbours is None:
         return []
     checks = [ReadCheck(id, kind, etag) for (id, kind), etag in view.extension_reads.items()]
     checks += [

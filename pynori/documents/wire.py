@@ -22,7 +22,6 @@ READ_CONSISTENCY_FIELD = "Pynori-Read-Consistency"  # "stale" lets a member of a
 # or "|" asks for a number.
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 # A request with this header field names a shard, and is refused unless this node serves that shard for all nodes.
-PREFERRED_FIELD = "Pynori-Preferred-Instance"
 # A request with this header field and value is served only after all cluster-wide transactions that came before it.
 KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
 # If a query has this header field, so has its response, with a value that is equal for queries of the same documents.

@@ -63,33 +63,11 @@ class Strong(Workload):
 
     # ---- the clients
 
-    def _send(self, node: int, request: Request) -> Response:
-        path = f"/databases/{DATABASE}{request.path}"
-        try:
-            body = self.nodes.ask(node, request.method, path, request.body, TIMEOUT_S)
-        except RequestFailed as failure:
-            return Response(failure.status, failure.body)
-        except ServerNotReachable:
-            return Response(0)
-        return Response(200, body)
-
-    def _perform(self, act: Act, choose_node: Callable[[], int]) -> list[str]:
-        """Run an act, and describe its requests that have failed."""
-        failures = []
-        with contextlib.suppress(StopIteration):
-            request = next(act)
-            while True:
-                response = self._send(choose_node(), request)
-                if response.status not in (200, 404):
-                    failures.append(f"{request.method} {request.path[:100]} gets {response}")
-                request = act.send(response)
-        return failures
-
     def _use_http(self, round: Round, client: int) -> None:
         random = round.random_for(f"strong/http/{client}")
         acts = list(self._clients.acts.values())
         while not round.stop.wait(random.random() * PAUSE_S_MAX):
-            self._perform(random.choice(acts)(random), partial(random.choice, self.nodes.holders))
+            perform(self.nodes, DATABASE, random.choice(acts)(random), partial(random.choice, self.nodes.holders))
 
     def _use_api(self, round: Round, client: int, database: pynori.Database) -> None:
         random = round.random_for(f"strong/api/{client}")
@@ -155,7 +133,7 @@ class Strong(Workload):
         yield Check("conversions lose no write", len(ids), nodes.settle(partial(self._missing_notes, ids)))
 
     def _read_everything(self, node: int) -> list[str]:
-        return self._perform(self._clients.read_everything(), lambda: node)
+        return perform(self.nodes, DATABASE, self._clients.read_everything(), lambda: node)
 
     def _unfinished_conversion(self) -> list[str]:
         status = self._status(CONVERTED)
@@ -228,6 +206,29 @@ class Strong(Workload):
             self.nodes.signal([node], signal.SIGSTOP)
             yield
             self.nodes.signal([node], signal.SIGCONT)
+
+
+def _send(nodes: Nodes, database: str, node: int, request: Request) -> Response:
+    try:
+        body = nodes.ask(node, request.method, f"/databases/{database}{request.path}", request.body, TIMEOUT_S)
+    except RequestFailed as failure:
+        return Response(failure.status, failure.body)
+    except ServerNotReachable:
+        return Response(0)
+    return Response(200, body)
+
+
+def perform(nodes: Nodes, database: str, act: Act, choose_node: Callable[[], int]) -> list[str]:
+    """Run an act, and describe its requests that have failed."""
+    failures = []
+    with contextlib.suppress(StopIteration):
+        request = next(act)
+        while True:
+            response = _send(nodes, database, choose_node(), request)
+            if response.status not in (200, 404):
+                failures.append(f"{request.method} {request.path[:100]} gets {response}")
+            request = act.send(response)
+    return failures
 
 
 def _write_until(stop: threading.Event, write: Callable[[], object], times: list[float]) -> None:

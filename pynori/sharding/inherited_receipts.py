@@ -2,7 +2,7 @@
 
 A repetition of a cluster-wide batch goes to whichever shard then has its first document. Without the receipt, it would
 be applied again, so all of those are passed on. Other request ids name their group, and are refused by its successors.
-A strong group passes on its newest other receipts too, so that a client which has just lost a response still gets it.
+A group passes on its newest other receipts too, so that a client which has just lost a response still gets it.
 """
 
 from __future__ import annotations
@@ -21,9 +21,8 @@ FIND_CALL = "find receipt"
 _OTHERS_SIZE_BYTES = 512 * 1024  # in one call. They must not push those of cluster-wide batches out of a merged shard.
 
 
-async def serve(database: Database, known_etags: dict[str, int], is_strong: bool) -> tuple[str, int, bytes]:
+async def serve(database: Database, known_etags: dict[str, int]) -> tuple[str, int, bytes]:
     """Return this instance's id, its last etag, and the receipts that the caller may lack."""
-    room_bytes = _OTHERS_SIZE_BYTES if is_strong else 0
 
     def read() -> tuple[str, int, bytes]:
         with closing(database.snapshot()) as snapshot:
@@ -31,7 +30,7 @@ async def serve(database: Database, known_etags: dict[str, int], is_strong: bool
             return (
                 database.id,
                 last_etag,
-                receipts.for_successors(snapshot, known_etags.get(database.id, 0), room_bytes),
+                receipts.for_successors(snapshot, known_etags.get(database.id, 0), _OTHERS_SIZE_BYTES),
             )
 
     return await asyncio.to_thread(read)

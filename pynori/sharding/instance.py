@@ -3,7 +3,7 @@
 Any instance can thus serve a request for the whole database. `Database.submit` hands `ShardInstance` the batches that
 cannot go straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A
 batch for one other shard is forwarded. A batch for several is split into *parts*, one for each shard, and written by a
-two-phase commit, which `strong/` and `eventual/` each have. The `serve_` methods respond to the calls of other shards.
+two-phase commit, which `strong/` adds. The `serve_` methods respond to the calls of other shards.
 
 `ShardInstance` also decides whether the instance may serve at all (`admit`). One reason why it may not is a *fence*:
 just before a resharding replaces a shard, the shard holds requests back, so that its successors can get its last
@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 from pynori_core.documents import Applied, Batch, CommandResult, DocumentSnapshot, id_bucket, stays_within
@@ -67,8 +67,6 @@ class Replaced(Exception):
 class ShardInstance(ABC):
     """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
 
-    is_strong: ClassVar[bool]
-
     def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         self.shards = shards
         self.shard = shard
@@ -86,8 +84,10 @@ class ShardInstance(ABC):
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
         self._is_fenced = False
+        self.unfinished_upgrade = ""  # why it may lack a part of a stored batch, and so must not serve
         self._work: set[asyncio.Task[Any]] = set()
         self._served_write_count = 0  # of the parts that other shards have sent, and that are not written yet
+        self._awaits_log = shard.awaits_log
         self._is_sharded = True
         self._is_closed = False
 
@@ -96,6 +96,7 @@ class ShardInstance(ABC):
     def follow(self, shard: Shard, since: int) -> None:
         """Adopt the shard's present state. `since` is the raft index of that state."""
         self.shard = shard
+        self._awaits_log = shard.awaits_log
         self._copy_guard.follow(shard)
         if shard.state in (State.FENCED, State.RETIRED):  # No write may wait beyond the switch.
             self._database.precedence.end_transactions()
@@ -133,10 +134,9 @@ class ShardInstance(ABC):
             raise ShardMoved(f"{self.shard.title} is {to_lower(self.shard.state)}, and serves no requests")
         if self.is_leaving:
             raise ShardMoved(f"{self.shard.title} is moving to another node")
-
-    @abstractmethod
-    def admit_as_preferred(self) -> None:
-        """Raise ShardMoved if another instance has to serve a caller that has chosen this one by an old topology."""
+        if self._awaits_log or self.unfinished_upgrade:
+            reason = self.unfinished_upgrade or "it needs all of its nodes to compare their copies"
+            raise ShardMoved(f"{self.shard.title} is being made strong: {reason}. See /health.")
 
     @abstractmethod
     def pause_batches(self) -> AbstractAsyncContextManager[Pause]:
@@ -192,8 +192,8 @@ class ShardInstance(ABC):
 
     def _can_go_to_writer(self, batch: Batch, is_accepted: bool) -> bool:
         """Return whether a batch needs no routing, and meets no lock in this instance's memory."""
-        buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
-        if not stays_within(batch, buckets) or has_many_new_ids(batch):
+        is_held = self._is_fenced or self.is_leaving or self._awaits_log or self.unfinished_upgrade
+        if not stays_within(batch, None if is_held else self._buckets) or has_many_new_ids(batch):
             return False
         return not self._locks or self._locks.blocker_of(Lock(batch), is_accepted) is None
 
@@ -226,6 +226,8 @@ class ShardInstance(ABC):
         """Wait a while for the writes that this instance has taken so far."""
         if self._work:
             await asyncio.wait(self._work, timeout=wait_s)
+        if not self.shard.has_log:  # Most of its writes go straight to the writer.
+            await self._database.finish_writes()
 
     async def _retrying(self, write: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a write while shards move. Raises ShardMoved if its whole request has to start again elsewhere."""
@@ -364,11 +366,10 @@ class ShardInstance(ABC):
     async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
         for source in sources:
             await self._departures.adopt(Instance(*source), self.shard.buckets)
-            if self.shards.map.has_been_strong:
-                await self._receipts.adopt(Instance(*source))
+            await self._receipts.adopt(Instance(*source))
 
     def serve_receipts(self, known_etags: dict[str, int]) -> Awaitable[tuple[str, int, bytes]]:
-        return inherited_receipts.serve(self._database, known_etags, self.is_strong)
+        return inherited_receipts.serve(self._database, known_etags)
 
     def serve_find_receipt(self, name: bytes) -> bytes | None:
         return inherited_receipts.find_here(self._database, name)

@@ -30,7 +30,6 @@ from pynori.sharding.shards import Instance, Shards, together
 FENCE_S: Final = 2.0  # The targets have this long to catch up behind a fence.
 LOOK_S: Final = 0.2  # The pause between two checks of the copy's progress.
 FENCE_LOOK_S: Final = 0.005
-MEMBERS_WAIT_S: Final = 0.5  # Before a fence, the members of a target must get level within this time.
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
 PAUSE_RESPONSE_S_MAX: Final = 2.0  # An instance has this long to say whether its copy is paused.
 RETRY_MS_MAX: Final = 60_000  # The longest pause between two fences.
@@ -47,9 +46,6 @@ class Report(msgspec.Struct, frozen=True):
 
     instance_id: str
     fence: int | None  # the raft index of the fence behind which its documents have stopped changing
-    has_left: bool  # it is being removed from its group, and its documents have stopped changing
-    has_copies_in_doubt: bool  # as a standby, it may lack a part of a batch
-    has_blocked_copies: bool  # it cannot write such a part while the resharding goes on
     vector: str
     last_etag: int
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
@@ -101,7 +97,6 @@ async def copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str 
 
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
-    await _check_copies(shards, shard_map)
     pauses = (copy_pause(shards, target, target.topology.instances) for target in shard_map.targets)
     if pause := next(filter(None, await together(pauses)), None):
         raise NotReady(pause)
@@ -109,8 +104,6 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
-        if shard_map.becomes_strong and (others := sorted(set(source.topology.instances) - set(source.members))):
-            raise NotReady(f"node {', '.join(others)} is not a member of {source.title}, and might take writes for it")
         report = await report_of(shards, source, source.members[0])
         _check_feeds(shard_map, source, report, NEARLY_CURRENT_ETAGS)
         if report.is_throttled:
@@ -119,7 +112,6 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     for target in shard_map.targets:
         if behind := [*target.topology.promotables, *target.topology.rehabs]:
             raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
-    await together(_wait_for_members(shards, target, MEMBERS_WAIT_S) for target in shard_map.targets)
     await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)
     await together(_check_indexes(shards, target, failed_indexes) for target in shard_map.targets)
 
@@ -134,56 +126,11 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
             )
 
 
-async def _check_copies(shards: Shards, shard_map: ShardMap) -> None:
-    """Check the standbys of the sources (`standby.py`), which may hold a part of a batch that no target has.
-
-    Raises CannotFinish if one of them has to write such a part, and NotReady if one may have to.
-    """
-
-    async def ask(source: Shard, node: str) -> tuple[Shard, Report] | NotReady:
-        try:
-            return source, await report_of(shards, source, node)
-        except NotReady as failure:
-            return failure
-
-    members = [(source, node) for source in shard_map.sources for node in source.members]
-    results = await together(ask(source, node) for source, node in members if shards.network.is_reachable(node))
-    reports = [result for result in results if not isinstance(result, NotReady)]
-    for source, report in reports:
-        if report.has_blocked_copies:
-            raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
-    for source, report in reports:
-        if report.has_copies_in_doubt:
-            raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
-    for result in results:
-        if isinstance(result, NotReady):
-            raise result
-
-
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
     """Have the instances of a target adopt the departures of its sources, for the documents that they have."""
     sources = [Instance.of(source, source.members[0]) for source in shard_map.shards_with(target.buckets)]
     instances = (Instance.of(target, node) for node in target.members)
     await together(shards.network.send(instance, "adopt departures", (sources,)) for instance in instances)
-
-
-async def _wait_for_members(shards: Shards, target: Shard, wait_s: float) -> None:
-    """Return when the other members of a target have all that the first one has now. Raises NotReady."""
-    if len(target.members) == 1 or target.is_strong:
-        return
-    first = await report_of(shards, target, target.members[0])
-    deadline = asyncio.get_running_loop().time() + wait_s
-    for node in target.members[1:]:
-        while not _has_writes_of(await report_of(shards, target, node), first):
-            if asyncio.get_running_loop().time() > deadline:
-                raise NotReady(f"{target.title} is behind on node {node}")
-            await asyncio.sleep(FENCE_LOOK_S)
-
-
-def _has_writes_of(receiver: Report, sender: Report) -> bool:
-    """Return whether one instance's change vector covers the last etag of another."""
-    _, received = entries_of(receiver.vector).get(sender.instance_id, ("", 0))
-    return received >= sender.last_etag
 
 
 def _check_feeds(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
@@ -276,7 +223,7 @@ class Resharding:
         Return whether the caller should back off before the next step, which it does after a fence or a cancellation.
         """
         try:
-            _check_no_group_lost(shard_map)
+            _check_groups(shard_map)
             if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
                 await self._command("fence", is_fenced=False)
                 return False
@@ -322,7 +269,6 @@ class Resharding:
         while (shard_map := self._map()) is not None:
             try:
                 reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
-                await together(_wait_for_members(self._shards, target, FENCE_S) for target in shard_map.targets)
             except NotReady:
                 await asyncio.sleep(FENCE_LOOK_S)
                 continue
@@ -344,20 +290,19 @@ class Resharding:
         """Return the reports of a source's Members, once all of their writes have reached the targets."""
         others = await together(report_of(self._shards, source, node) for node in source.members[1:])
         feeder = await report_of(self._shards, source, source.members[0])
-        writers = [] if source.is_strong else others  # that may have writes of their own
-        if any(report.fence != fence for report in (feeder, *writers)):
+        if feeder.fence != fence:
             raise NotReady(f"{source.title} is finishing its writes")
-        if not all(_has_writes_of(feeder, report) for report in writers):
-            raise NotReady(f"the members of {source.title} are exchanging their last writes")
         _check_feeds(shard_map, source, feeder, 0)
         return [feeder, *others]
 
 
-def _check_no_group_lost(shard_map: ShardMap) -> None:
-    """Raise CannotFinish if a source or a target of the resharding no longer exists."""
+def _check_groups(shard_map: ShardMap) -> None:
+    """Raise CannotFinish if a source or a target of the resharding no longer exists, or cannot take part."""
     resharding = shard_map.resharding or {}
     if (len(shard_map.sources), len(shard_map.targets)) != (len(resharding["Sources"]), len(resharding["Targets"])):
         raise CannotFinish("one of its shards was lost with its last node")
+    if any(group.awaits_log for group in (*shard_map.sources, *shard_map.targets)):
+        raise CannotFinish("the copies of one of its shards have no common log")
 
 
 def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, Sequence[Report]]) -> str:

@@ -1,8 +1,7 @@
 """Calls the shards of one database: chooses an instance, fails over to the next, and waits while a shard moves.
 
-The *Members* of a shard are its up-to-date instances, in a fixed order. Every node prefers the first one that it can
-reach. A client therefore reads its own writes through any node, as it does in an unsharded database while it stays with
-one node.
+The *Members* of a shard are its up-to-date instances, in a fixed order. Every node prefers the first one that
+responds, because members that write at the same time undo each other's work.
 
 The *map* says which shard owns which buckets, and on which nodes it is. `ShardMoved` means that a call was not carried
 out and may succeed with a newer map, and `Shards.retrying` repeats work that raises it.
@@ -58,10 +57,6 @@ class Network(Protocol):
     @property
     def node_tag(self) -> str: ...
 
-    @property
-    def connection_count(self) -> int:
-        """A counter of connections. It changes before any other node regards this one as reachable again."""
-
     def map_of(self, database: str) -> ShardMap:
         """Return the present map of a database. Raises ShardMoved if it is not sharded, or DatabaseDoesNotExist."""
 
@@ -75,17 +70,17 @@ class Network(Protocol):
     ) -> Awaitable[Any]:
         """Send a call. NoResponse means that it may have been carried out; any other Unavailable, that it was not."""
 
-    async def send_through_others(self, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
-        """Have some third nodes each send a call, and return the first result. Raises if all of them fail."""
-
     async def next_change(self) -> None:
         """Return when the cluster's state has changed, or after a short time."""
 
     async def catch_up(self) -> None:
         """Return when this node has all that the cluster has decided before the call."""
 
-    async def is_gone(self, instance: Instance) -> bool:
-        """Return whether the cluster has certainly removed an instance."""
+    async def read_last_condition(self, home: Instance) -> int:
+        """Return the raft index at which the cluster has last decided a batch of a shard, or 0. Needs its majority."""
+
+    async def decide_condition(self, home: Instance, id: str, after: int, condition: bytes) -> dict[str, Any] | None:
+        """Return the result of the command `sharding.decide`. After Unavailable, ask again."""
 
 
 class Shards:
@@ -104,28 +99,12 @@ class Shards:
 
     def nodes_of(self, shard: Shard) -> list[str]:
         """Return the nodes of a shard's Members, in the order in which they are tried."""
-        return sorted(shard.members, key=lambda node: not self._test_of(shard)(node))
+        return sorted(shard.members, key=lambda node: not self.network.is_responsive(node))
 
     def preferred_node(self, shard: Shard) -> str:
         """Return the first of `nodes_of`."""
         members = shard.members
-        return members[0] if len(members) == 1 else next(filter(self._test_of(shard), members), members[0])
-
-    def _test_of(self, shard: Shard) -> Callable[[str], bool]:
-        """Return what tells whether a node may be used. Only a strong shard can leave one on a mere suspicion."""
-        return self.network.is_responsive if shard.is_strong else self.network.is_reachable
-
-    def present(self, instance: Instance) -> Instance:
-        """Return an instance that was stored in a note, with the id that its group has now.
-
-        The id changes when a database is deleted and then created again over the files that were kept.
-        """
-        group = self.map.group(instance.name)
-        return instance if group is None else Instance.of(group, instance.node)
-
-    async def is_gone(self, instance: Instance) -> bool:
-        """Return whether an instance has certainly been removed. Raises if the whole database has been deleted."""
-        return await self.network.is_gone(instance) and await self.network.is_gone(self.present(instance))
+        return members[0] if len(members) == 1 else next(filter(self.network.is_responsive, members), members[0])
 
     async def call(self, shard: Shard, name: str, *arguments: Any, writes: bool = False) -> Any:
         """Call a shard, and return the result. See `reach`."""

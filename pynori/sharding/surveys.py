@@ -35,7 +35,6 @@ class Survey(msgspec.Struct, array_like=True, frozen=True):
 
     instance_id: str
     changed_etags: Mapping[bytes, int]  # of the last change, by the key of each collection
-    raft_index: int = 0  # of the last cluster-wide transaction that the instance has applied
 
 
 @with_our_errors

@@ -46,7 +46,7 @@ def test_later_transactions_are_written_from_staged_bodies(relays: list[Relay], 
     name = next(NAMES)
     call(relays[0], "PUT", f"/admin/databases?name={name}", {"DatabaseName": name, **record})
     with pynori.open(f"{relays[0].url}/{name}") as db:
-        assert db.backend.router.is_strong == ("Settings" in record)
+        assert db.backend.router.is_strong == ("Settings" in record or "Sharding" in record)
 
         def is_written_from_staged_body() -> bool:
             """Nodes that are still opening the database make the client send whole bodies."""

@@ -21,7 +21,6 @@ from tests.cluster.test_checked_versions import (
 from tests.cluster.test_session_deletions import DELETION, UPDATE, create_database, foreign_vector, save
 from tests.http.conftest import Api
 from tests.replication.test_links import content, database, is_accepted, pair, put
-from tests.sharding.databases import EVENTUAL
 from tests.waiting import until
 
 each_write = pytest.mark.parametrize(
@@ -405,46 +404,6 @@ def test_a_write_without_guards_does_not_take_the_guard_of_another_document(tmp_
     run(tmp_path, steps)
 
 
-async def create_shards(a, b, c):
-    """Create shard 0 on the first node, and shard 1 on the two others. Return an id for each shard's number."""
-    shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B", "C"]}}
-    record = {"DatabaseName": "db", "Sharding": {"Shards": shards}, "Settings": EVENTUAL}
-    await Api(a.server, a.listener).json("PUT", "/admin/databases?name=db", record, 201)
-    await until(lambda: all(node.server.databases.look_up("db$1")[0] for node in (b, c)))
-    await until(lambda: all(node.server.databases.find("db$1").holds.has_all_documents for node in (b, c)))
-    shard_map = a.state.sharded.get("db")
-    return {shard_map.shard_of(f"users/{number}").number: f"users/{number}" for number in range(20)}
-
-
-def test_a_shard_ends_its_hold_while_another_has_yet_to_apply_the_session(tmp_path, monkeypatch):
-    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
-
-    async def steps(cluster):
-        a, b, c = await cluster.of(3)
-        ids = await create_shards(a, b, c)
-        checking = b.server.databases.find("db$1").database
-        async with lagging(a, "db$0"):
-            session = asyncio.create_task(save_all(a, [put_command(id, "session") for id in ids.values()]))
-            await until(lambda: checking.get(ids[1]) and not checking.locks)
-        await session
-
-    run(tmp_path, steps)
-
-
-def test_the_results_of_a_shard_are_fetched_while_another_lags(tmp_path, monkeypatch):
-    async def steps(cluster):
-        a, b, c = await cluster.of(3)
-        ids = await create_shards(a, b, c)
-        quick = a.server.databases.find("db$0")
-        async with lagging(b, "db$1"):
-            session = asyncio.create_task(save_all(a, [put_command(id, "session") for id in ids.values()]))
-            await until(lambda: quick.transactions.last_applied and not quick.transactions._results)
-        assert [result["@collection"] for result in (await session)["Results"]] == ["Users"] * 2
-
-    monkeypatch.setattr(cluster_transactions, "SHARD_RESULTS_KEPT_S", 3_600)
-    run(tmp_path, steps)
-
-
 @pytest.mark.parametrize("instance_count", [1, 2])
 @pytest.mark.parametrize("rival", [UPDATE, DELETION], ids=["put", "delete"])
 def test_a_repeated_save_does_not_get_the_guard_of_a_later_one(tmp_path, rival, instance_count):
@@ -455,27 +414,6 @@ def test_a_repeated_save_does_not_get_the_guard_of_a_later_one(tmp_path, rival, 
         assert (await save(a, rival, result["@change-vector"])).status == 201
         (result,) = (await save_all(a, *first_save))["Results"]
         assert (await save(a, UPDATE, result["@change-vector"])).status == 409
-
-    run(tmp_path, steps)
-
-
-def test_a_write_on_a_copy_of_a_shard_that_lags_is_not_lost(tmp_path):
-    async def steps(cluster):
-        a, b, c = await cluster.of(3)
-        ids = await create_shards(a, b, c)
-        first, second = (node.server.databases.find("db$1") for node in (b, c))
-        await save_all(a, [put_command(id, "first") for id in ids.values()])
-        await second.holds.catch_up(a.state.raft_index)
-        for link in first.replication.outgoing:
-            link.pause("is paused by the test")
-            link.pause = lambda reason: None
-        async with lagging(c, "db$1"):
-            await save_all(a, [{"Type": "DELETE", "Id": id} for id in ids.values()])
-            assert not first.database.locks
-            await second.database.put(ids[1], json.dumps({"by": "later", **USERS}).encode())
-        await until(lambda: first.database.conflict_count and second.database.conflict_count)
-        for copy in (first, second):
-            assert sorted(version.json is None for version in copy.database.conflicts(ids[1])) == [False, True]
 
     run(tmp_path, steps)
 

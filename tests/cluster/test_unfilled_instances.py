@@ -2,14 +2,11 @@
 
 import pytest
 
-from pynori import errors, limits
+from pynori import errors
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import CopyReport, Delete, Survey, Terms, next_step
-from pynori.http.handlers import confirmed_reads
-from pynori.sharding.resharding import NotReady, check_nearly_current
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
-    USERS,
     assert_checks_nothing,
     assert_checks_with_the_document,
     let_the_wait_end,
@@ -44,73 +41,6 @@ async def start_with_a_document(cluster):
     await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
     await put(a, "users/1", by="first")
     return a, b, c
-
-
-@pytest.mark.parametrize("is_during_the_read", [False, True], ids=["before", "during"])
-def test_a_shard_that_fails_over_to_an_unfilled_member_refuses_cluster_wide_reads(
-    tmp_path, monkeypatch, is_during_the_read
-):
-    catch_up_shards = confirmed_reads._catch_up_shards
-
-    async def steps(cluster):
-        a, b, c = await cluster.of(3)
-        record = {"DatabaseName": "db", "Sharding": {"Shards": {"0": {"Members": ["A"]}}}}
-        await api_of(a).json("PUT", "/admin/databases?name=db", record, 201)
-        await api_of(a).json("PUT", "/databases/db/docs?id=users/1", USERS, 201)
-        await add_unfilled_member(a, b, "db$0")
-        await api_of(c).json("GET", "/databases/db/docs?id=users/1", **LATEST)
-        monkeypatch.setattr(limits, "SHARD_MOVE_WAIT_MS_MAX", 1_000)
-
-        async def stop_source_afterwards(shards, index):
-            monkeypatch.setattr(confirmed_reads, "_catch_up_shards", catch_up_shards)
-            confirmed = await catch_up_shards(shards, index)
-            await a.stop()
-            return confirmed
-
-        if is_during_the_read:
-            monkeypatch.setattr(confirmed_reads, "_catch_up_shards", stop_source_afterwards)
-        else:
-            await a.stop()
-
-        async def is_refused_by_the_member():
-            """Every read fails, though the first ones may do so for the failover itself."""
-            refusal = await api_of(c).json("GET", "/databases/db/docs?id=users/1", None, 500, **LATEST)
-            return "does not have all documents" in refusal["Message"]
-
-        await until(is_refused_by_the_member)
-        await a.start()
-
-    run(tmp_path, steps)
-
-
-def test_a_resharding_does_not_switch_from_an_unfilled_member(tmp_path):
-    """The new shards would count as complete."""
-
-    async def steps(cluster):
-        a, b, _ = await start_with_a_document(cluster)
-        await add_unfilled_member(a, b)
-        await a.stop()
-        await b.state.records.change_topology("db", lambda known: database_topology.demote(known, "A", "it is down"))
-        changes = b.server.sharding.changes
-        await changes.begin(await changes.plan(await changes.division("db", 2, 1), ["B"]), 0)
-        shards = b.server.sharding.shards("db")
-
-        async def waits_for_the_member():
-            try:
-                await check_nearly_current(shards, shards.map)
-            except NotReady as reason:
-                return "does not have all documents" in str(reason)
-            return False
-
-        await until(waits_for_the_member)
-        await a.start()
-        await until(lambda: opened_on(a))
-        await api_of(b).json("POST", "/databases/db/admin/replication/pause?value=false&node=A")
-        await b.state.decisions.suspend(False)
-        await until(lambda: shards.map.resharding is None)
-        await api_of(b).json("GET", "/databases/db/docs?id=users/1", **LATEST)
-
-    run(tmp_path, steps)
 
 
 def test_an_unfilled_instance_gives_no_guard_for_a_document_that_it_lacks(tmp_path):

@@ -9,7 +9,6 @@ from pynori.documents import receipts
 from pynori.documents.patch import PutCommand
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster, simulated_logs
 from tests.robustness.simulation.sharded_batches import create
-from tests.strong.clusters import STRONG
 
 FILES = [Path(__file__).parent / "sharding" / f"receipts-{role}-1.bin" for role in ("home", "part")]
 
@@ -18,7 +17,7 @@ FILES = [Path(__file__).parent / "sharding" / f"receipts-{role}-1.bin" for role 
 def two_strong_shards(folder):
     """Yield a cluster, and the ids that three requests write by the names of their receipts."""
     with simulated_logs(), simulated_cluster(folder, 3, idle_s=5) as cluster:
-        _, anchors = create(cluster, "ABC", "BCA", settings=STRONG)
+        _, anchors = create(cluster, "ABC", "BCA")
         requests = {
             receipts.NEVER_EXPIRED + b"%016d" % number: [f"{number}${anchor}" for anchor in anchors]
             for number in range(3)

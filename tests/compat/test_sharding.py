@@ -7,12 +7,10 @@ import pytest
 from pynori_core.documents import batch_keys
 from pynori_core.writer import encode_lock, lock_has_any
 
-from pynori.sharding.eventual.commit import Decision
-from pynori.sharding.eventual.decisions import Transaction
-from pynori.sharding.eventual.held_parts import Primary, StoredPart
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
 from pynori.sharding.strong import notes
+from pynori.upgrade.sharding import Decision, Primary, StoredPart, Transaction
 
 FOLDER = Path(__file__).parent / "sharding"
 TIMESTAMP = 639_342_000_000_000_000

@@ -19,7 +19,8 @@ from tests.waiting import wait_until
 VOLATILE = frozenset(
     ("@change-vector", "@last-modified", "ChangeVector", "LastModified", "DatabaseChangeVector", "Etag", "NodeTag")
 )
-EVENTUAL = {"Replication.Consistency": "Eventual"}  # Replicas are otherwise strong.
+EVENTUAL = {"Replication.Consistency": "Eventual"}
+STRONG = {"Replication.Consistency": "Strong"}
 _numbers = itertools.count(1)
 
 
@@ -142,7 +143,7 @@ class Cluster:
             record["Sharding"] = {"Shards": shards}
         else:
             record.setdefault("Topology", {"Members": self._tags_from(0, factor)})
-        if factor > 1:
+        if factor > 1 and not shard_count:
             record["Settings"] = {**EVENTUAL, **record.get("Settings", {})}
         database = Db(self.nodes[0].url, name)
         database.server.ask(

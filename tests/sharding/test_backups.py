@@ -132,7 +132,7 @@ def test_a_chain_restores_a_working_database_with_the_same_shards(cluster, db, t
 
     with restored(db, full, BackupEncryptionSettings=ENCRYPTION) as copy:
         assert exported(copy) == first_export
-    with restored(db, incremental, BackupEncryptionSettings=ENCRYPTION) as copy:
+    with restored(db, incremental, BackupEncryptionSettings=ENCRYPTION, ReplicationFactor=1) as copy:
         assert exported(copy) == exported(db)
         check_content(copy)
         shards, original_shards = (database.status()["Shards"] for database in (copy, db))
@@ -160,7 +160,8 @@ def test_a_subscription_goes_on_from_its_position_in_each_shard(db, plain, tmp_p
     new_ids = [result["@id"] for result in db.store({f"new/{number}": {} for number in range(9)})]
     with restored(db, back_up(db, tmp_path)) as copy:
         assert first_batch(copy) == new_ids
-    assert plain.ask("POST", "/smuggler/import", db.send("POST", "/smuggler/export").body)["LeftOut"] == []
+    (left_out,) = plain.ask("POST", "/smuggler/import", db.send("POST", "/smuggler/export").body)["LeftOut"]
+    assert "the position of" in str(left_out)
     assert [state["SubscriptionName"] for state in plain.ask("GET", "/subscriptions")["Results"]] == ["things"]
 
 
@@ -244,7 +245,7 @@ def test_a_task_goes_on_after_a_conversion_and_a_split(cluster, plain, tmp_path)
     assert parts_of(converted) == {0: "full", 1: "full"}
     assert not unsharded.parent.exists()
     wait_until(lambda: (status_of(plain, task_id) or {}).get("FolderName") == converted.parent.name)
-    assert run_task(plain, tmp_path, task_id, False) is None  # nothing has changed
+    assert parts_of(run_task(plain, tmp_path, task_id, False)) == {0: "incremental", 1: "incremental"}
 
     plain.reshard("split", shard=1)
     change(plain)

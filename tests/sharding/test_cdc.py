@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cdc.sinks import Target, child, root
-from tests.sharding.databases import EVENTUAL
+from tests.sharding.databases import STRONG
 from tests.waiting import wait_until
 
 ORDERS = root("orders", "id total", EmbeddedTables=[child("lines", "id amount", "order_id")])
@@ -52,9 +52,9 @@ def test_a_verification_repairs_the_documents_of_all_shards(cluster, postgresql,
     wait_until(lambda: not target.slots())
 
 
-@pytest.mark.parametrize(("factor", "settings"), [(1, {}), (2, EVENTUAL), (2, {})], ids=["one", "eventual", "strong"])
-def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor, settings):
-    with cluster.database(factor=factor, Settings=settings) as db:
+@pytest.mark.parametrize("factor", [1, 2])
+def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor):
+    with cluster.database(factor=factor, Settings=STRONG) as db:
         target = Target(db.url, db.name, postgresql)
         target.sql("create table orders (id int primary key, total int)")
         target.sql("create table lines (id int primary key, order_id int, amount int)")

@@ -28,7 +28,7 @@ def test_every_kind_of_item_survives_a_folder_and_other_shards(filled, tmp_path)
     run("copy", address(source), tmp_path / "copy", "--allow-partial")
     run("check", tmp_path / "copy")
     run("copy", tmp_path / "copy", address(through_folder), "--replication-factor", 1)
-    assert member_counts(direct) == member_counts(source)
+    assert member_counts(direct) == [3] * len(member_counts(source))
     for target in (direct, through_folder):
         assert exported(target) == exported(source)
         assert target.load("things/5") == source.load("things/5")

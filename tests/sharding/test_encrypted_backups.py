@@ -13,8 +13,7 @@ from tests.secured import secured_server
 from tests.security.test_encrypted_server import INDEX, MASTER, NOTE, OTHER, SECRETS, found_by_index, ok, operate
 
 
-@pytest.mark.parametrize("mode", ["Eventual", "Strong"])
-def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_path, mode):
+def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_path):
     master_key_path = tmp_path / "master.key"
     master_key_path.write_text(MASTER.text() + "\n")
     files = tmp_path / "files"
@@ -30,7 +29,6 @@ def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_pat
             await first.server.nodes.add(second.url, "B", is_watcher=True)
             await ok(first, "POST", "/admin/secrets?name=Vault", KEY.text().encode())
             record = {"Encrypted": True, "Sharding": {"Shards": {"0": {"Members": ["A"]}, "1": {"Members": ["B"]}}}}
-            record["Settings"] = {"Replication.Consistency": mode}
             await ok(first, "PUT", "/admin/databases?name=Vault", record)
             await ok(first, "PUT", "/databases/Vault/admin/indexes", {"Indexes": [INDEX]})
             for number in range(9):

@@ -1,9 +1,11 @@
 """Sharded databases while nodes are killed."""
 
+import shutil
+
 import pytest
 
 from tests.servers import stop_all
-from tests.sharding.databases import Refused, put
+from tests.sharding.databases import EVENTUAL, STRONG, Refused, put, running_cluster
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
 
@@ -76,10 +78,9 @@ def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
     own_cluster.nodes[2].start()
 
 
-@pytest.mark.parametrize("shard_count", [0, 2])
-def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_cluster, shard_count):
+def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_cluster):
     first, second, _ = own_cluster.nodes
-    db = own_cluster.create(shard_count, factor=2)
+    db = own_cluster.create(factor=2, Settings=EVENTUAL)
     ids = [f"things/{number}" for number in range(20)]
     stop_all([second])
     wait_until(lambda: db.store({id: {} for id in ids}), ignore=(Refused,))
@@ -91,3 +92,23 @@ def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_clu
     wait_until(lambda: through_second.send("GET", "/stats").status == 200)
     assert all(map(through_second.load, ids))
     first.start()
+
+
+def test_an_only_copy_serves_after_its_folder_is_put_back(tmp_path):
+    """It has no log with which its files could disagree, even if the database asks for strong consistency."""
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        db = cluster.create(2, Settings=STRONG)
+        ids = [db.id_in(0), db.id_in(1)]
+        folder = node.directory / "Databases" / f"{db.name}$0"
+        db.store({id: {"Version": 1} for id in ids})
+        stop_all([node])
+        shutil.copytree(folder, tmp_path / "copy")
+        node.start()
+        db.store({ids[0]: {"Version": 2}})
+        stop_all([node])
+        shutil.rmtree(folder)
+        shutil.copytree(tmp_path / "copy", folder)
+        node.start()
+        assert [thing["Version"] for thing in db.query("from Things")["Results"]] == [1, 1]
+        db.store({id: {"Version": 3} for id in ids})

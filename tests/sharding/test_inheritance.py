@@ -10,7 +10,7 @@ import pynori
 from pynori import limits
 from pynori.client.reservations import Reservation, _Checker
 from pynori.sharding.resharding import NotReady, _check_indexes
-from tests.sharding.databases import EVENTUAL, Refused
+from tests.sharding.databases import STRONG, Refused
 from tests.sharding.extensions import extend, extension_counts
 from tests.sharding.test_changes import read_pages
 from tests.sharding.test_tasks import replicate
@@ -34,7 +34,7 @@ def test_a_deletion_from_another_database_ends_the_extensions_that_a_replaced_sh
 
 
 def test_new_shards_build_a_disabled_or_paused_index_and_keep_it_disabled(cluster):
-    with cluster.database(factor=2, Settings=EVENTUAL) as db:
+    with cluster.database(factor=2, Settings=STRONG) as db:
         db.store({f"things/{number}": {"N": number} for number in range(20)})
         maps = ["from thing in docs.Things select new { thing.N }"]
         db.ask("PUT", "/admin/indexes", {"Indexes": [{"Name": name, "Maps": maps} for name in ("Off", "Paused")]})

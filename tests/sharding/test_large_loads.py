@@ -7,7 +7,7 @@ from pynori_core.documents import Batch
 
 from pynori.http.core.stream import read_whole
 from pynori.http.sharding import load_sources, loads
-from pynori.sharding.eventual.intents import Intents
+from pynori.sharding.strong.participant import Participant
 from tests.robustness.simulation.requests import NAME, simulated_cluster, simulated_logs
 from tests.robustness.simulation.sharded_batches import create
 from tests.sharding.test_strong_batches import A, B, C, start_transfer, stopping_before
@@ -42,7 +42,7 @@ def test_it_works_while_another_shard_is_down(cluster, stored, has_lock):
     db, on_a, on_b, on_c = stored
     if has_lock:
         db.store({f"locked${on_c}": {}})
-        with stopping_before(cluster, Intents, "apply"):
+        with stopping_before(cluster, Participant, "apply"):
             start_transfer(cluster, db, on_b, f"locked${on_c}")
     cluster.nodes[B].crash(lost_power=False)
     assert list(load_with_large(db, on_a)["Includes"]) == [on_c]

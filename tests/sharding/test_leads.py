@@ -47,13 +47,6 @@ def test_spread_evens_out_the_leads_under_load_around_a_fixed_order(own_cluster)
         assert (transfers.failures, transfers.faults(db)) == ([], [])
 
 
-def test_eventual_shards_keep_their_leads_since_a_handover_can_make_conflicts(cluster):
-    with cluster.database(3, 3) as db:
-        reorder(db, 0)
-        reorder(db, 1)
-        assert "the lead from" not in run("cluster", "spread", "--dry-run", "--url", db.url).stdout
-
-
 def test_a_node_leads_again_after_its_restart(own_cluster):
     db = own_cluster.create(3, 3, Settings=STRONG)
     own_cluster.nodes[1].kill()

@@ -4,7 +4,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pynori
-from tests.sharding.databases import Db
 
 
 def test_a_program_notices_no_conversion_split_or_merge(plain):
@@ -34,14 +33,3 @@ def test_a_program_notices_no_conversion_split_or_merge(plain):
                 stop.set()
         assert counting.result() > 0
         assert [database.get(id)["Count"] for id in ids] == [counting.result()] * 12
-
-
-def test_a_program_with_an_old_topology_reads_from_the_preferred_instance(cluster):
-    with cluster.database(1, factor=2) as db, pynori.open(f"{db.url}/{db.name}", topology_cache=False) as database:
-        database.put("things/1", {"Count": 1})
-        order = {"MembersOrder": ["B", "A"], "Fixed": True}
-        db.server.ask("POST", "/admin/databases/reorder", order, name=f"{db.name}$0")
-        assert db.load("things/1")["Count"] == 1
-        Db(cluster.nodes[1].url, f"{db.name}$0").ask("POST", "/admin/replication/pause")
-        db.store({"things/1": {"Count": 2}})
-        assert database.get("things/1")["Count"] == 2

@@ -10,7 +10,7 @@ import pytest
 from tests.access.conftest import definition
 from tests.secured import secured_server
 from tests.security.test_encrypted_server import ok
-from tests.sharding.databases import Pair
+from tests.sharding.databases import STRONG, Pair
 from tests.sharding.test_indexes import BY_KIND, COUNTS
 from tests.sharding.test_queries import same
 
@@ -37,7 +37,7 @@ def compare(plain, sharded):
 
 
 def test_queries_are_right_during_a_conversion_and_a_merge(cluster, plain):
-    with cluster.database(factor=2) as db, ThreadPoolExecutor(1) as threads:
+    with cluster.database(factor=2, Settings=STRONG) as db, ThreadPoolExecutor(1) as threads:
         fill(Pair(plain, db))
         for action, options in (("divide", {"shards": 3}), ("merge", {"shard": [0, 2]})):
             resharding = threads.submit(db.reshard, action, **options)

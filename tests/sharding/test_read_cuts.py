@@ -42,7 +42,7 @@ def repeating(*writes):
 @pytest.fixture(scope="module", params=[1, 3], ids=["one copy", "three copies"])
 def bank(request, cluster):
     """A database in which 400 keep moving between three shards, and one token between two of them."""
-    with cluster.database(3, request.param, Settings={"Replication.Consistency": "Strong"}) as db:
+    with cluster.database(3, request.param) as db:
         db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE]})
         ids = [db.id_in(shard, "accounts/") for shard in range(3)]
         tokens = [db.id_in(shard, "tokens/") for shard in range(2)]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sharding.databases import EVENTUAL, Refused, put
+from tests.sharding.databases import STRONG, Refused, put
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
 
@@ -12,7 +12,7 @@ def numbers(db, state="Serving"):
 
 
 def test_no_request_fails_while_a_database_is_converted_split_and_merged(cluster):
-    with cluster.database(factor=3, Settings=EVENTUAL) as db:
+    with cluster.database(factor=3, Settings=STRONG) as db:
         clients = [db.through(node) for node in cluster.nodes]
         with Transfers(clients[:1]) as transfers:
             db.reshard("divide", shards=2)

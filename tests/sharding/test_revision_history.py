@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sharding.databases import EVENTUAL, put
+from tests.sharding.databases import STRONG, put
 from tests.sharding.test_subscriptions import drain, subscribe
 from tests.waiting import wait_until
 
@@ -37,7 +37,7 @@ def write_history(db, strict_rule):
     "rule", [{"MinimumRevisionsToKeep": 1, "PurgeOnDelete": True}, {"MinimumRevisionAgeToKeep": "00:00:00.001"}]
 )
 def test_a_conversion_and_a_split_keep_all_revisions(cluster, rule):
-    with cluster.database(factor=2, Settings=EVENTUAL) as db:
+    with cluster.database(factor=2, Settings=STRONG) as db:
         write_history(db, rule)
         subscribe(db, query="from Things (Revisions = true)")
         db.reshard("divide", shards=1)

@@ -16,7 +16,6 @@ from pynori.documents import receipts
 from pynori.documents.patch import PatchCommand, PatchScript, PutCommand
 from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
-from pynori.http.handlers.checked_batches import _CheckedBatch
 from pynori.http.handlers.request_ids import with_all_results
 from pynori.queries import by_query
 from pynori.server.databases.files import DatabaseFiles
@@ -24,6 +23,7 @@ from pynori.server.strong.recovery import StrongRecovery
 from pynori.sharding.inherited_receipts import find_here
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.strong import fences, notes
+from pynori.sharding.strong.conditions import Conditions
 from pynori.sharding.strong.coordinator import Coordinator
 from pynori.sharding.strong.participant import Participant
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster, simulated_logs
@@ -44,7 +44,7 @@ def cluster(tmp_path):
 @pytest.fixture
 def accounts(cluster):
     """The database as node A serves it, and an account in each of two shards."""
-    db, (payer, payee) = create(cluster, "BCA", "CAB", settings=STRONG)
+    db, (payer, payee) = create(cluster, "BCA", "CAB")
     db.store({payer: {"Balance": 100}, payee: {"Balance": 0}})
     cluster.wait(1)
     return db, payer, payee
@@ -244,7 +244,7 @@ def wait_for_successors(cluster, numbers):
 
 
 def test_successors_repeat_the_results_of_all_shards(cluster):
-    db, ids = create(cluster, "BCA", "CAB", "ABC", settings=STRONG)
+    db, ids = create(cluster, "BCA", "CAB", "ABC")
     body = {"Commands": [put(id, {}) for id in ids]}
     request_id = request_id_of_first_shard(cluster)
 
@@ -256,7 +256,7 @@ def test_successors_repeat_the_results_of_all_shards(cluster):
     db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2)
     wait_for_successors(cluster, [3, 4])
     assert send_both() == first
-    db.ask("POST", "/admin/databases/consistency", name=NAME, mode="eventual")
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=1)
     wait_for_successors(cluster, [5, 6])
     assert db.ask("POST", "/bulk_docs/outcome", requestId=request_id) == {"Outcome": "Stored"}
     assert send_both() == first
@@ -434,38 +434,39 @@ def test_a_successor_knows_that_its_source_may_have_dropped_receipts(cluster, ac
         assert receipts.may_have_evicted(snapshot)
 
 
-def convert_to_strong(cluster, db):
-    db.ask("POST", "/admin/databases/consistency", name=NAME, mode="strong")
-    advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).is_strong)
-
-
-def test_a_replaced_shard_cannot_write_to_strong_ones_through_the_log_of_the_cluster(cluster):
-    db, (id,) = create(cluster, "BCA")
-    convert_to_strong(cluster, db)
-    deletion = {"id": id, "guard": 0, "document": None}
-    fields = {"database": f"{NAME}$0", "changes": [], "documents": [deletion], "guarded": False, "ticks": 1}
-    with pytest.raises(ShardMoved):
-        cluster.run(cluster.leader.state.driver.propose("compare_exchange.transact", fields, 3))
-
-
-def test_a_request_id_that_was_void_before_a_conversion_stays_void(cluster):
-    db, (id,) = create(cluster, "BCA")
-    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWideChecked"}
+def test_a_request_id_that_was_void_before_a_shard_got_its_log_stays_void(cluster):
+    db, (id,) = create(cluster, "B")
+    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWide"}
     query = {"raft-request-id": "late"}
     assert db.send("POST", "/bulk_docs", body, settle="true", **query).status == 409
-    convert_to_strong(cluster, db)
-    assert db.send("POST", "/bulk_docs", body, **query).status == 409
+    db.ask("PUT", "/admin/databases/node", name=f"{NAME}$0", node="C")
+    advance_until(cluster, lambda: len(cluster.leader.state.sharded.get(NAME).shards[0].members) == 2)
+    assert db.send("POST", "/bulk_docs", body, **query).status >= 400
     assert db.load(id) is None
 
 
-def test_a_question_from_before_a_conversion_finds_the_commit_of_a_strong_shard(cluster):
-    db, (id,) = create(cluster, "BCA")
-    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWideChecked"}
-    question = cluster.request("POST", f"/databases/{NAME}/bulk_docs?raft-request-id=slow&settle=true", body)
-    with stopping_before(cluster, _CheckedBatch, "settle") as released:
-        asking = cluster.nodes[A].run("question", question)
-    convert_to_strong(cluster, db)
-    db.ask("POST", "/bulk_docs", body, **{"raft-request-id": "slow"})
-    released.append(True)
-    advance_until(cluster, asking.done)
-    assert asking.exception() is None
+@pytest.mark.parametrize("members", [("B", "C"), ("BCA", "CAB")], ids=["one copy", "three copies"])
+@pytest.mark.parametrize(
+    ("step", "value_index", "is_stored"),
+    [
+        ((Conditions, "store"), 0, False),
+        ((Conditions, "ask"), 0, True),
+        ((Conditions, "ask"), 7, False),
+        ((Participant, "decide"), 0, True),
+    ],
+)
+def test_documents_and_values_are_stored_together_if_the_coordinator_fails(
+    cluster, members, step, value_index, is_stored
+):
+    db, ids = create(cluster, *members)
+    value = {"Type": "CompareExchangePUT", "Id": "key", "Index": value_index, "Document": {"Object": 1}}
+    body = {"Commands": [*(put(id, {}) for id in ids), value], "TransactionMode": "ClusterWide"}
+    with stopping_before(cluster, *step):
+        cluster.nodes[A].run("save", cluster.request("POST", f"/databases/{NAME}/bulk_docs?raft-request-id=1", body))
+    cluster.nodes[B].crash(lost_power=True)
+    cluster.wait(1)
+    cluster.nodes[B].restart()
+    cluster.wait(2 * FAILOVER_S)
+    values = db.ask("GET", "/cmpxchg", key="key")
+    assert [bool(found) for found in (*map(db.load, ids), values and values["Results"][0])] == [is_stored] * 3
+    db.store({id: {} for id in ids})

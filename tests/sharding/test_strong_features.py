@@ -1,4 +1,4 @@
-"""Conversions, backups, kept folders and other features of databases whose shards are strong groups."""
+"""Logs, backups, kept folders and other features of replicated shards."""
 
 import http.client
 import itertools
@@ -15,7 +15,7 @@ from pynori.client import cluster_wide
 from pynori.client.writes import check_commands
 from pynori.cluster.model.sharding import BUCKET_COUNT
 from pynori.documents.wire import TICKET_FIELD
-from tests.sharding.databases import Refused, put
+from tests.sharding.databases import EVENTUAL, Refused, put
 from tests.sharding.test_backups import back_up, exported, restored
 from tests.sharding.test_folders import delete
 from tests.sharding.test_room import command
@@ -60,57 +60,48 @@ def count_cluster_wide(db, ids, stop):
     return count
 
 
-def test_shards_are_converted_both_ways_under_load(cluster):
+def has_log(db):
+    return consistency_of(db)["Shards"][0]["Voters"] is not None
+
+
+def test_a_shard_has_a_log_only_while_it_has_several_copies(cluster):
     stop = threading.Event()
-    with cluster.database(2, 3) as db, ThreadPoolExecutor(1) as threads:
-        buckets = serving(db, "Buckets")
+    with cluster.database(2, Settings=STRONG) as db, ThreadPoolExecutor(1) as threads:
+        assert not has_log(db)
         ids = [db.id_in(0), db.id_in(1)]
         with Transfers([db.through(node) for node in cluster.nodes]) as transfers:
             counting = threads.submit(count_cluster_wide, db, ids, stop)
             try:
-                code, output = command(cluster.nodes[0], "consistency", db.name, "strong")
-                assert code == 0 and "is strong" in output and "shard 3" in output, output
+                assert command(cluster.nodes[0], "add-node", db.name, "C", "--shard", "0")[0] == 0
+                wait_until(lambda: serving(db, "Members")[0] == ["A", "C"])
+                assert has_log(db)
                 transfers.wait_for_more()
-                db.save(put("unguarded/1", {}), TransactionMode="ClusterWide")
-                ask_for(db, "eventual")
-                wait_for_mode(db, "Eventual")
+                assert command(cluster.nodes[0], "remove-node", db.name, "A", "--shard", "0", "--yes")[0] == 0
+                wait_until(lambda: not has_log(db))
                 transfers.wait_for_more()
             finally:
                 stop.set()
         assert transfers.faults(db) == transfers.failures == []
         assert [counting.result()] * 2 == [db.load(id)["Count"] for id in ids]
-        assert serving(db, "Buckets") == buckets
-        with pytest.raises(Refused, match="409"):
-            db.save(put("unguarded/1", {}), TransactionMode="ClusterWide")
+        assert db.status()["Consistency"] == "Strong"
 
 
-def test_a_conversion_is_cancelled_by_the_setting_or_the_command(cluster):
-    db = cluster.create(2)
-    db.store({f"things/{number}": {"Text": "x" * 1_000} for number in range(100)})
-    db.ask("POST", "/admin/replication/pause", shardNumber=0)  # The copy cannot finish.
-    for cancel in (
-        lambda: ask_for(db, "eventual"),
-        lambda: db.server.ask("POST", "/admin/resharding/cancel", name=db.name),
-    ):
-        ask_for(db, "strong")
-        wait_until(lambda: db.status()["Resharding"])
-        assert db.server.ask("GET", "/databases", name=db.name)["IsConverting"]
-        cancel()
-        wait_until(lambda: not consistency_of(db)["IsConverting"])
-        assert consistency_of(db)["Wanted"] == "Eventual"
-        assert serving(db, "Number") == [0, 1]
-    delete(db, hard=True)
+def test_eventually_consistent_shards_are_refused(cluster, db):
+    with cluster.database(factor=2, Settings=EVENTUAL) as multi_master:
+        for ask in (
+            lambda: cluster.create(2, Settings=EVENTUAL),
+            lambda: ask_for(db, "eventual"),
+            lambda: db.ask("PUT", "/admin/configuration/settings", EVENTUAL),
+            lambda: multi_master.reshard("divide", shards=2),
+        ):
+            with pytest.raises(Refused, match=r"shards are always strong.*Choose Strong"):
+                ask()
 
 
-def test_a_division_into_replicated_shards_makes_them_strong_unless_it_is_cancelled(plain):
+def test_a_division_into_replicated_shards_gives_them_logs(plain):
     plain.store({f"things/{number}": {"Text": "x" * 1_000} for number in range(100)})
-    server = plain.server
-    server.ask("POST", "/admin/resharding/divide", name=plain.name, shards=2, replicationFactor=3, bytesPerSecond=1)
-    server.ask("POST", "/admin/resharding/cancel", name=plain.name)
-    assert not server.ask("GET", "/admin/databases", name=plain.name)["Settings"]
     plain.reshard("divide", shards=2, replicationFactor=3)
-    assert plain.status()["Consistency"] == "Strong"
-    assert server.ask("GET", "/admin/databases", name=plain.name)["Settings"] == STRONG
+    assert has_log(plain)
 
 
 def test_kept_folders_have_whole_batches_and_become_strong_again(cluster, db):
@@ -124,16 +115,13 @@ def test_kept_folders_have_whole_batches_and_become_strong_again(cluster, db):
     db.store({id: {} for id in ACCOUNTS}, "Accounts")
 
 
-def test_a_dead_node_stops_no_backup_and_delays_a_conversion(own_cluster, tmp_path):
+def test_a_dead_node_stops_no_backup(own_cluster, tmp_path):
     db = own_cluster.create(3, 3, Settings=STRONG)
     with Transfers([db.through(node) for node in own_cluster.nodes]) as transfers:
         own_cluster.nodes[2].kill()
         transfers.wait_for_more()
         file = back_up(db, tmp_path / "backups")
         assert ACCOUNTS[0].encode() in exported(db)
-    ask_for(db, "eventual")
-    wait_until(lambda: "node C" in (consistency_of(db)["WaitsFor"] or ""))
-    db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
     delete(db, hard=False)
     own_cluster.nodes[2].start()
     with restored(db, file) as copy:
@@ -173,8 +161,7 @@ def test_a_repeated_cluster_wide_batch_is_applied_once_also_after_a_resharding(c
             return db.through(node).send("POST", "/bulk_docs", body, **{"raft-request-id": "first order"})
 
         assert {send(node).json["Results"][0]["@id"] for node in cluster.nodes * 3} == {"orders/1"}
-        db.server.ask("POST", "/admin/databases/consistency", name=db.name, mode="eventual")
-        wait_until(lambda: db.status()["LastResharding"])
+        db.reshard("divide", shards=2, replicationFactor=1)
         db.reshard("divide", shards=4)
         for reply in map(send, cluster.nodes * 3):
             assert reply.status == 201 or "the write is stored" in reply.json["Message"]

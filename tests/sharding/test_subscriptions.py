@@ -274,19 +274,3 @@ def test_a_subscription_goes_on_after_a_conversion_a_split_and_a_merge(plain):
         assert sorted(worker.take(10)) == unread
     assert drain(db) == []
     assert len(set(ids_in(drain(db, "idle")))) == 99
-
-
-def test_a_member_that_lags_behind_goes_on_serving_its_subscription(cluster):
-    with cluster.database(2, factor=2) as db:
-        ids = [db.id_in(shard) for shard in range(2)]
-        db.store({id: {} for id in ids})
-        subscribe(db, query="from @all_docs", MentorNode="B")
-        first_member = Db(cluster.nodes[0].url, f"{db.name}$0")
-        first_member.ask("POST", "/admin/replication/pause")
-        db.store({ids[0]: {"Count": 1}})
-        order = {"MembersOrder": ["B", "A"], "Fixed": True}
-        db.server.ask("POST", "/admin/databases/reorder", order, name=first_member.name)
-        assert db.load(ids[0])["Count"] == 1
-
-        with closing(Worker(db).accepted()) as worker:
-            assert worker.batch()

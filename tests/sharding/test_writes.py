@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pynori.documents.wire import PREFERRED_FIELD, QUERY_KEY, TICKET_FIELD
+from pynori.documents.wire import QUERY_KEY, TICKET_FIELD
 from tests.sharding.databases import Db, Refused, put
 
 
@@ -202,16 +202,3 @@ def test_a_repeated_batch_over_several_shards_gets_its_first_response(db, comman
     first, second = (db.ask("POST", "/bulk_docs", body, **{QUERY_KEY: request_id}) for _ in range(2))
     assert first == second
     assert [db.load(id)["Count"] for id in ids] == [1, 1, 1]
-
-
-def test_a_client_with_an_old_topology_cannot_use_an_instance_that_is_not_preferred(cluster):
-    with cluster.database(1, factor=2) as db:
-        second = Db(cluster.nodes[1].url, f"{db.name}$0")
-        refusal = second.send("GET", "/docs", headers={PREFERRED_FIELD: "true"}, id="things/1")
-        assert refusal.status == 503 and b"another node than B serves shard 0" in refusal.body
-
-        request_id = second.send("GET", "/stats").headers[TICKET_FIELD] + "0" * 32
-        batch = {"Commands": [put("things/1", {})]}
-        with pytest.raises(Refused, match="the request id has expired"):
-            db.through(cluster.nodes[1]).ask("POST", "/bulk_docs", batch, requestId=request_id)
-        assert second.load("things/1") is None

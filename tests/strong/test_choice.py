@@ -31,22 +31,18 @@ def test_the_setting_of_the_server_is_the_default_of_new_databases(tmp_path):
         assert record_of(cluster.create(2))["Settings"] == {}
 
 
-@pytest.mark.parametrize(
-    ("factor", "settings", "is_strong"),
-    [(3, {}, True), (2, {}, True), (1, {}, False), (1, STRONG, True), (3, {SETTING: "Eventual"}, False)],
-)
-def test_replicated_shards_are_strong_unless_the_record_says_otherwise(cluster, db, factor, settings, is_strong):
-    name = f"{db.name}-sharded"
-    record = {"Sharding": {"Shards": {"0": {}, "1": {}}}, "Settings": settings}
-    db.server.ask("PUT", "/admin/databases", record, name=name, replicationFactor=factor)
-    assert db.server.ask("GET", "/topology", name=name).get("HasStrongShards", False) is is_strong
-    db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})
+@pytest.mark.parametrize(("factor", "settings"), [(3, {}), (2, {}), (1, {}), (1, STRONG)])
+def test_all_shards_are_strong_and_those_with_several_copies_have_a_log(cluster, factor, settings):
+    with cluster.database(2, factor, Settings=settings) as db:
+        status = db.server.ask("GET", "/admin/databases/consistency", name=db.name)
+        assert status["Consistency"] == "Strong"
+        assert [shard["Voters"] is not None for shard in status["Shards"]] == [factor > 1] * 2
 
 
 def test_a_strong_database_is_divided_into_strong_shards(db):
     db.store({"things/1": {"n": 1}})
     db.reshard("divide", shards=2)
-    assert db.server.ask("GET", "/topology", name=db.name)["HasStrongShards"]
+    assert db.status()["Consistency"] == "Strong"
     assert db.load("things/1")["n"] == 1
 
 

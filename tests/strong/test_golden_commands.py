@@ -37,6 +37,10 @@ def test_the_golden_commands_have_their_effects(name):
     golden = json.loads(GOLDEN.with_name(name).read_text())
     for entry, changes in zip(golden["entries"], apply_entries(golden, stored_commands(0)), strict=True):
         assert changes == entry["changes"], entry["name"]
+
+
+def test_the_commands_of_unsharded_databases_still_have_those_effects():
+    golden = json.loads(GOLDEN.read_text())
     for entry, changes in zip(golden["entries"], apply_entries(golden, COMMANDS), strict=True):
         entry["changes"].pop("cluster level", None)
         assert changes == entry["changes"], entry["name"]

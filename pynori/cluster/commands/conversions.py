@@ -11,7 +11,6 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage
 from pynori.errors import RaftConcurrency
 
@@ -30,7 +29,7 @@ def set_stage_towards(view: View, fields: Fields, index: int, is_wanted: bool) -
     conversion = strong.conversion_of(record)
     stage = Stage.ENDING if conversion.stage is Stage.ENDING else Stage(fields["stage"])
     plain_record = {field: value for field, value in record.items() if field != strong.CONVERSION}
-    if conversion.stage is not Stage.ENDING and (is_wanted == strong.is_strong(record) or is_shard(record)):
+    if conversion.stage is not Stage.ENDING and is_wanted == strong.is_strong(record):
         view.put_record(plain_record, index)
         return
     id = conversion.id if stage is conversion.stage else index

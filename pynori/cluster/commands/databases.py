@@ -244,6 +244,8 @@ def forget_database(view: View, record: Record, keeps_permissions: bool = False)
     subscriptions.forget_database(view, key)
     if sharding.is_shard(record):
         transactions.forget_group(view, group_id(record))
+        if view.get("cluster", sharding.LAST_CONDITION + group_id(record)) is not None:
+            view.delete("cluster", sharding.LAST_CONDITION + group_id(record))
         if view.groups(key):
             return
     database = sharding.plain_name(key)

@@ -38,14 +38,19 @@ def decide(view: View, fields: Fields, index: int) -> dict[str, Any] | None:
     if last is not None and last["epoch"] == fields["epoch"] and last["pending"] >= fields["pending"]:
         return None
     decision = {"epoch": fields["epoch"], "pending": fields["pending"], "index": index, "message": "", "violations": []}
-    transaction = {"database": group["database"], "changes": fields["changes"], "documents": [], "guarded": False}
-    try:
-        transactions.transact(view, transaction, index)
-    except ClusterTransactionConcurrency as error:
-        decision |= {"message": error.message[:_MESSAGE_LENGTH_MAX], "violations": error.violations[:_VIOLATIONS_MAX]}
-    else:
-        if fields["request"] and requests.recall(view, fields["request"]) is None:
-            requests.remember(view, fields["request"], index, None)
+    decision |= change_values(view, group["database"], fields, index)
     view.put("cluster", key, decision)
     view.put("cluster", author_key, decision)
     return decision
+
+
+def change_values(view: View, database: str, fields: Fields, index: int) -> dict[str, Any]:
+    """Make the `changes` and remember their `request`, or return the fields of a decision that say why they fail."""
+    transaction = {"database": database, "changes": fields["changes"], "documents": [], "guarded": False}
+    try:
+        transactions.transact(view, transaction, index)
+    except ClusterTransactionConcurrency as error:
+        return {"message": error.message[:_MESSAGE_LENGTH_MAX], "violations": error.violations[:_VIOLATIONS_MAX]}
+    if fields["request"] and requests.recall(view, fields["request"]) is None:
+        requests.remember(view, fields["request"], index, None)
+    return {}

@@ -10,8 +10,8 @@ some shards, the *sources*, with new ones, the *targets*, in these steps:
 
 `cancel` ends a resharding before the switch. A *conversion* is the resharding of an unsharded database.
 
-A new group is given as {Buckets, Members, Id}, where Id is that of its topology, and perhaps IsStrong. The proposer
-chooses the nodes, because an encrypted database needs its key on them first.
+A new group is given as {Buckets, Members, Id}, where Id is that of its topology, and with IsStrong if it has a log. The
+proposer chooses the nodes, because an encrypted database needs its key on them first.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from pynori.cluster.commands import backups, databases, inheritance, instance_fi
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import RESTORING_ON, Record, group_id, instances
+from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
@@ -42,20 +42,10 @@ def create(view: View, fields: Fields, index: int) -> None:
         _add_group(view, record, number, group, State.SERVING, index)
 
 
-def adopt(view: View, fields: Fields, index: int) -> None:
-    """Make restored shards strong before they serve. fields: database; sources, an instance's id by each group's."""
-    shards = _map(view, fields["database"]).shards
-    for shard in shards:
-        if shard.is_strong or shard.group_id not in fields["sources"] or RESTORING_ON not in view.record(shard.name):
-            raise RaftConcurrency(f"the restore of database '{fields['database']}' has ended")
-    for shard in shards:
-        strong_groups.begin_sequence(view, view.record(shard.name), [fields["sources"][shard.group_id]], index)
-
-
 def delete(view: View, fields: Fields, index: int) -> list[str]:
     """Delete all groups of a sharded database, and return their names.
 
-    fields: as of `databases.delete`. To keep the files of strong shards, also: fence, a raft index; complete, by the
+    fields: as of `databases.delete`. To keep the files of several shards, also: fence, a raft index; complete, by the
     name of each shard, the nodes that have all commits up to the end of its batches.
     """
     groups = view.groups(fields["name"])
@@ -74,12 +64,11 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
 
 def add_shard(view: View, fields: Fields, index: int) -> int:
     """Add a shard that has no buckets, or lost ones, and return its number. fields: database, group."""
-    shard_map = _map(view, fields["database"])
+    shard_map = read_map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
     if sharding.difference(sharding.union([fields["group"]["Buckets"]]), shard_map.lost):
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
-    _check_same_consistency(shard_map, [fields["group"]])
     _check_room(view, 1, len(shard_map.shards) + 1)
     number: int = shard_map.settings["NextNumber"]
     record = _change_settings(view, shard_map.record_name, {"NextNumber": number + 1}, index)
@@ -95,13 +84,13 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     """Add the hidden targets of a resharding, and return their numbers. An unsharded database becomes the source.
 
     fields: database; sources, the ids of their groups; targets, the new groups; bytes_per_second; at; reason. A
-    conversion may also have CORRECTIONS and is_strong_by_default.
+    conversion may also have CORRECTIONS.
     """
     if not view.groups(fields["database"]):
         record = view.record(fields["database"])
         strong.refuse_converting(record)
         convert(view, record, fields.get(CORRECTIONS, {}), index)
-    shard_map = _map(view, fields["database"])
+    shard_map = read_map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
     sources = [shard for shard in shard_map.shards if shard.group_id in fields["sources"]]
@@ -110,8 +99,6 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
     targets = fields["targets"]
     _check_same_buckets(sources, targets)
-    if len(sources) < len(shard_map.shards):
-        _check_same_consistency(shard_map, targets)
     _check_room(view, len(targets), len(shard_map.shards) - len(sources) + len(targets))
 
     first_number: int = shard_map.settings["NextNumber"]
@@ -124,8 +111,6 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         "StartedAt": fields["at"],
         "Reason": fields["reason"],
     }
-    if fields.get("is_strong_by_default"):
-        resharding[strong.BY_DEFAULT] = True
     changes = {"NextNumber": first_number + len(targets), "Resharding": resharding}
     record = _change_settings(view, sources[0].name, changes, index)
     for number, target in zip(numbers, targets, strict=True):
@@ -138,7 +123,7 @@ def fence(view: View, fields: Fields, index: int) -> None:
 
     The id None means all shards of a database that is not being resharded.
     """
-    shard_map = _resharding_map(view, fields)
+    shard_map = read_resharding_map(view, fields)
     for source in shard_map.shards if fields["id"] is None else shard_map.sources:
         _set_state(view, source.name, State.FENCED if fields["is_fenced"] else State.SERVING, index)
 
@@ -151,26 +136,25 @@ def switch(view: View, fields: Fields, index: int) -> None:
 
     Raises RaftConcurrency if the fence or the members have changed since then.
     """
-    shard_map = _resharding_map(view, fields)
+    shard_map = read_resharding_map(view, fields)
     sources, targets = shard_map.sources, shard_map.targets
     members = {group.name: list(group.members) for group in (*sources, *targets)}
     if not _are_fenced(view, sources, fields["fence"]) or members != fields["members"]:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed since they were fenced")
     _check_same_buckets(sources, [{"Buckets": target.buckets} for target in targets])
 
-    _switch_consistency(view, shard_map, index)
     _hand_down(view, shard_map, fields["instance_ids"], index)
     for target in targets:
         _set_state(view, target.name, State.SERVING, index)
     for source in sources:
         _set_state(view, source.name, State.RETIRED, index)
     _end(view, shard_map, targets[0].name, {"Outcome": "Completed", "EndedAt": fields["at"]}, index)
-    inheritance.pass_backup_statuses(view, shard_map.record_name, _map(view, fields["database"]).record_name)
+    inheritance.pass_backup_statuses(view, shard_map.record_name, read_map(view, fields["database"]).record_name)
 
 
 def cancel(view: View, fields: Fields, index: int) -> None:
     """End a resharding and delete its targets. A conversion is undone. fields: database, id, at, why."""
-    shard_map = _resharding_map(view, fields)
+    shard_map = read_resharding_map(view, fields)
     for source in shard_map.sources:
         _set_state(view, source.name, State.SERVING, index)
     _end(view, shard_map, shard_map.record_name, {"Outcome": fields["why"], "EndedAt": fields["at"]}, index)
@@ -194,7 +178,7 @@ def release(view: View, fields: Fields, index: int) -> None:
     if sharding.state_of(record) is not State.RETIRED:
         raise OperationFailed(f"{Shard.of(record).title} is not retired, so it must stay")
     if instance_id := fields.get("instance_id"):  # The switch did not name an instance that was unreachable.
-        for successor in _map(view, fields["name"]).shards_with(Shard.of(record).buckets):
+        for successor in read_map(view, fields["name"]).shards_with(Shard.of(record).buckets):
             if instance_id not in successor.lineage:
                 _extend_lineage(view, successor, [instance_id], index)
     databases.delete(view, {"name": fields["name"], "nodes": [fields["node"]], "hard": False, "spared": []}, index)
@@ -207,18 +191,6 @@ def release(view: View, fields: Fields, index: int) -> None:
 
 def _are_fenced(view: View, shards: Sequence[Shard], fence_index: int) -> bool:
     return {(shard.state, view.record(shard.name)[SHARD]["Since"]) for shard in shards} == {(State.FENCED, fence_index)}
-
-
-def _switch_consistency(view: View, shard_map: ShardMap, index: int) -> None:
-    """Record what a switch means for the database's consistency. Raises RaftConcurrency if that is no longer wanted."""
-    record = view.record(shard_map.record_name)
-    if shard_map.changes_consistency and not strong.is_converting(record):
-        raise RaftConcurrency(f"the conversion of database '{shard_map.name}' was cancelled")
-    if strong.is_wanted(record) and not strong.setting_of(record):
-        view.put_record({**record, "Settings": strong.with_setting(record.get("Settings"), strong.STRONG)}, index)
-    elif shard_map.changes_consistency and shard_map.is_strong:
-        # Its documents have no atomic guards. No group continues on the files of a sequence, so none is named.
-        view.put_record({**record, strong.END: {"GroupId": "", "Epoch": 0, "LastNumber": 0, "Behind": []}}, index)
 
 
 def refuse_retired(shard_map: ShardMap) -> None:
@@ -248,7 +220,7 @@ def _note_kept(
     holders = complete or {shard.name: shard.topology.complete_copies for shard in shards}
     described = [
         {"Number": shard.number, "Buckets": shard.buckets, "Members": holders[shard.name]}
-        | ({"IsStrong": True} if shard.is_strong else {})
+        | ({"IsStrong": True} if shard.has_log else {})
         for shard in shards
         if shard.number != ORIGINAL
     ]
@@ -283,7 +255,7 @@ def convert(view: View, record: Record, corrections: Corrections, index: int) ->
 
 
 def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], state: State, index: int) -> None:
-    """Add a group with the definitions of the record `like`. A target that is not strong starts with one Member."""
+    """Add a group with the definitions of the record `like`. A target without a log starts with one Member."""
     name = sharding.group_name(like[SHARDED_DATABASE]["Name"], number)
     nodes: list[str] = group["Members"]
     databases.check_nodes(view, nodes)
@@ -349,19 +321,13 @@ def _check_same_buckets(sources: Sequence[Shard], targets: Sequence[Mapping[str,
         raise InvalidArgument(f"the new shards must share the buckets {sharding.describe(old_buckets)} among them")
 
 
-def _check_same_consistency(shard_map: ShardMap, groups: Sequence[Mapping[str, Any]]) -> None:
-    """Raise RaftConcurrency unless new groups can take part in batches with the present shards."""
-    if any(group.get("IsStrong", False) != shard_map.is_strong for group in groups):
-        raise RaftConcurrency(f"the consistency of database '{shard_map.name}' has changed")
-
-
-def _map(view: View, database: str) -> ShardMap:
+def read_map(view: View, database: str) -> ShardMap:
     if not (records := view.groups(database)):
         raise OperationFailed(f"database '{view.record(database)['DatabaseName']}' is not sharded")
     return ShardMap(records)
 
 
-def _resharding_map(view: View, fields: Fields) -> ShardMap:
+def read_resharding_map(view: View, fields: Fields) -> ShardMap:
     """Return the map of a database in which the resharding with the id `fields["id"]` is under way."""
     records = view.groups(fields["database"])
     if not records or (records[0][SHARDED_DATABASE]["Resharding"] or {}).get("Id") != fields["id"]:

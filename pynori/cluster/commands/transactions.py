@@ -142,7 +142,7 @@ def _parts(view: View, record: Record, documents: list[dict[str, Any]]) -> list[
     by_name: dict[str, list[dict[str, Any]]] = {}
     for document in documents:
         shard = shard_map.shard_of(document["id"])
-        if shard.state is State.FENCED or shard.is_strong:  # The latter has replaced the proposer's shard.
+        if shard.state is State.FENCED or shard.has_log:  # The latter has replaced the proposer's shard.
             raise ShardMoved(f"{shard.title} is being replaced by other shards")
         by_name.setdefault(shard.name, []).append(document)
     return [(view.record(name), part) for name, part in by_name.items()]

@@ -37,12 +37,16 @@ SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
 SEQUENCE: Final = "StrongSequence"  # the field that makes a group strong (`strong.py`)
 SEQUENCE_END: Final = "StrongEnd"
+CONVERSION: Final = "StrongConversion"
+LAST_CONDITION: Final = "shard_condition/"  # before the id of a group, in the table `cluster`
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 REPLACED: Final = "the database has been replaced by new shards"  # why a retired group ends its connections
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
 # The fields in which the records of one database's groups may differ.
-OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD, SEQUENCE))
+OWN_FIELDS: Final = frozenset(
+    ("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD, SEQUENCE, SEQUENCE_END, CONVERSION)
+)
 
 ALL_BUCKETS: Final[Buckets] = ((0, BUCKET_COUNT),)
 
@@ -70,7 +74,7 @@ class Shard:
     state: State
     topology: Topology
     lineage: tuple[str, ...] = ()  # see `lineage.py`
-    is_strong: bool = False
+    has_log: bool = False  # Its members agree on each commit. A shard with one copy needs none.
     # These follow from the other fields. They are not properties, because every request reads them.
     members: Sequence[str] = field(init=False, compare=False)  # the nodes that serve it, the preferred one first
     stamp: int = field(init=False, compare=False)  # the raft index of the last change of its topology
@@ -89,13 +93,13 @@ class Shard:
         lineage = tuple(shard_field.get("Lineage", ()))
         state = State(shard_field["State"])
         name = record["DatabaseName"]
-        is_strong = record.get(SEQUENCE) is not None
-        return cls(name, shard_field["Number"], topology.group_id, buckets, state, topology, lineage, is_strong)
+        has_log = record.get(SEQUENCE) is not None
+        return cls(name, shard_field["Number"], topology.group_id, buckets, state, topology, lineage, has_log)
 
     @property
-    def has_one_copy(self) -> bool:
-        """Whether its replication factor is 1. It then waits instead of failing over, and so has no conflicts."""
-        return self.topology.replication_factor == 1
+    def awaits_log(self) -> bool:
+        """Whether it has several copies that do not agree on commits yet, as over kept files. It cannot serve then."""
+        return not self.has_log and len(self.topology.instances) > 1
 
     @property
     def is_first(self) -> bool:
@@ -134,10 +138,8 @@ class ShardMap:
         "_filling",
         "_serving",
         "groups",
-        "has_been_strong",
         "id",
         "is_disabled",
-        "is_strong",
         "lost",
         "name",
         "owner_numbers",
@@ -154,10 +156,6 @@ class ShardMap:
         self.is_disabled = bool(records[0]["Disabled"])
         self.groups = tuple(sorted(map(Shard.of, records), key=lambda group: group.number))
         self.shards = tuple(group for group in self.groups if group.is_current)
-        # All shards that serve at one time have the same consistency.
-        self.is_strong = (self.shards or self.groups)[0].is_strong
-        # If so, the shards have receipts of cluster-wide batches.
-        self.has_been_strong = any(shard.is_strong for shard in self.shards) or SEQUENCE_END in records[0]
         # The buckets of shards whose last node was removed by force.
         self.lost = difference(ALL_BUCKETS, union(shard.buckets for shard in self.shards))
         ranges: list[tuple[int, Shard | None]] = [(start, shard) for shard in self.shards for start, _ in shard.buckets]
@@ -168,16 +166,6 @@ class ShardMap:
         self.owner_numbers = [None if owner is None else owner.number for owner in self.owners]
         self._serving = _Ranges(self.shards)
         self._filling = _Ranges(self.targets)
-
-    @property
-    def changes_consistency(self) -> bool:
-        """Whether a resharding replaces the shards by some of the other consistency."""
-        return any(target.is_strong != self.is_strong for target in self.targets)
-
-    @property
-    def becomes_strong(self) -> bool:
-        """Whether a resharding replaces eventually consistent shards by strong ones."""
-        return not self.is_strong and self.changes_consistency
 
     @property
     def resharding(self) -> Mapping[str, Any] | None:
@@ -301,6 +289,11 @@ def is_shard(record: Mapping[str, Any]) -> bool:
     """
     shared = record.get(SHARDED_DATABASE)
     return isinstance(shared, dict) and "Resharding" in shared and isinstance(record.get(SHARD), dict)
+
+
+def is_numbered(record: Mapping[str, Any]) -> bool:
+    """Return whether a record is that of a shard, and not of an unsharded database, even one that is being divided."""
+    return is_shard(record) and record[SHARD]["Number"] != ORIGINAL
 
 
 def state_of(record: Mapping[str, Any]) -> State:

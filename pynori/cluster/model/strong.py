@@ -16,7 +16,7 @@ from typing import Any, Final
 from pynori import limits
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.database_topology import Topology
-from pynori.errors import InvalidArgument, OperationFailed
+from pynori.errors import InvalidArgument, NotSupportedInSharding, OperationFailed
 from pynori.letters import to_lower
 
 SETTING: Final = "Replication.Consistency"
@@ -24,10 +24,9 @@ STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
 SINGLE: Final = "Single"  # shown for a database that names no consistency, and needs no log for its one copy
 FIELD: Final = sharding.SEQUENCE
-CONVERSION: Final = "StrongConversion"
+CONVERSION: Final = sharding.CONVERSION
 END: Final = sharding.SEQUENCE_END
 OWN_FIELDS: Final = (FIELD, CONVERSION, END)  # of a record. They describe one group's files, and no client sets them.
-BY_DEFAULT: Final = "IsStrongByDefault"  # marks a division whose switch gives the database the setting Strong
 NO_FAILOVER: Final = "there is no failover yet, because both of two voters are needed. Add a third node to the cluster."
 PREFIX: Final = "strong/"
 GROUP: Final = "strong/group/"
@@ -97,17 +96,17 @@ def is_strong(record: Mapping[str, Any]) -> bool:
 
 def mode_of(record: Mapping[str, Any]) -> str:
     """Return the consistency that a database has now, as operators see it."""
-    if is_strong(record):
+    if is_strong(record) or (sharding.is_numbered(record) and not sharding.Shard.of(record).awaits_log):
         return STRONG
     is_single = not setting_of(record) and len(Topology.of_record(record).instances) == 1
-    return SINGLE if is_single and not sharding.is_shard(record) else EVENTUAL
+    return SINGLE if is_single else EVENTUAL
 
 
 def wanted_mode_of(record: Mapping[str, Any]) -> str:
     """Return the consistency that a database is to have, as operators see it."""
-    if is_wanted(record):
+    if is_wanted(record) or sharding.is_numbered(record):
         return STRONG
-    return EVENTUAL if setting_of(record) or sharding.is_shard(record) else SINGLE
+    return EVENTUAL if setting_of(record) else SINGLE
 
 
 def setting_of(record: Mapping[str, Any]) -> str:
@@ -129,16 +128,14 @@ def is_wanted(record: Mapping[str, Any]) -> bool:
     One that names no consistency has none while it has one copy, and has one from its second copy on. It keeps the log
     while it only lacks copies that its replication factor asks for.
     """
-    if sharding.is_shard(record) and not setting_of(record):
-        return is_strong(record) or BY_DEFAULT in (record[sharding.SHARDED_DATABASE]["Resharding"] or {})
     group = Topology.of_record(record)
     kept_count = group.replication_factor if is_strong(record) else 0
     return is_wanted_with(record, max(len(group.instances) + len(group.awaited), kept_count))
 
 
 def is_wanted_with(record: Mapping[str, Any], copy_count: int) -> bool:
-    """Return whether an unsharded database is to have a log when it has so many copies."""
-    mode = setting_of(record)
+    """Return whether a database is to have a log when it has so many copies. A shard has no choice."""
+    mode = "" if sharding.is_numbered(record) else setting_of(record)
     return mode == STRONG if mode else copy_count > 1
 
 
@@ -154,7 +151,7 @@ def copy_count(asked_count: int | None, cluster: Mapping[str, Any]) -> int:
 
 def delays_copies(record: Mapping[str, Any]) -> bool:
     """Return whether a database must get its log before its second copy, so that it is never replicated and weak."""
-    if sharding.is_shard(record) or len(Topology.of_record(record).instances) > 1:
+    if len(Topology.of_record(record).instances) > 1:
         return False
     has_lasting_log = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
     return is_wanted_with(record, 2) and not has_lasting_log
@@ -164,11 +161,6 @@ def is_converting(record: Mapping[str, Any]) -> bool:
     """Return whether a database has yet to reach the mode that it is to have."""
     is_current = sharding.state_of(record) in (sharding.State.SERVING, sharding.State.FENCED)
     return CONVERSION in record or (is_current and is_wanted(record) != is_strong(record))
-
-
-def is_converting_in_place(record: Mapping[str, Any]) -> bool:
-    """Return whether this very group is to change its mode. A shard is replaced instead."""
-    return is_converting(record) and not sharding.is_shard(record)
 
 
 def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any]:
@@ -201,6 +193,16 @@ def refuse_converting(record: Mapping[str, Any]) -> None:
     if is_converting(record):
         raise OperationFailed(
             f"the consistency of database '{record['DatabaseName']}' is being converted. Wait for that."
+        )
+
+
+def refuse_eventual_shards(record: Mapping[str, Any]) -> None:
+    """Raise NotSupportedInSharding if the record of a database that is to have shards asks for eventual consistency."""
+    if setting_of(record) == EVENTUAL:
+        name = sharding.plain_name(record["DatabaseName"])
+        raise NotSupportedInSharding(
+            f"shards are always strong, but database '{name}' would have {SETTING}={EVENTUAL}. Choose {STRONG}, as "
+            "with `pynori database consistency NAME strong`, or leave the database unsharded."
         )
 
 

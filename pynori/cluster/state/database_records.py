@@ -13,6 +13,7 @@ from pynori.cluster.model import database_topology, records, sharding, strong, t
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
@@ -160,6 +161,8 @@ class DatabaseRecords:
                 change(record)
                 if earlier_mode and not strong.setting_of(record):  # Clients drop or replace settings unawares.
                     record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
+                if is_shard(record) and earlier_mode != strong.EVENTUAL:
+                    strong.refuse_eventual_shards(record)
                 fields = {"name": name, "record": record, "expected_index": expected_index}
                 try:
                     index, _ = await self._replica.driver.propose("database.update", fields)

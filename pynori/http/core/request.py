@@ -147,6 +147,9 @@ class Sharding(Protocol):
     def orchestrate(self, request: Request) -> Reply | None:
         """Serve a request for a sharded database, or for one of its shards. None: the ordinary handler does."""
 
+    def read_on_shard(self, run: Handler, request: Request) -> Reply:
+        """Call `run` for a read, which in a shard may first have to wait for a batch over several."""
+
 
 @dataclass(frozen=True, slots=True)
 class Route:
@@ -200,9 +203,12 @@ class Route:
         unloaded = request.listener.unloaded
         if unloaded and self.loads and to_lower(request.database_name) in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
+        run: Handler = self._run_handler
+        if request.listener.sharded and self.sharding is not None and not request.is_write:
+            run = partial(self.sharding.read_on_shard, run)
         if request.listener.strong_groups or request.listener.converted:
-            return self._run_by_rule(request, self._run_handler)
-        return self._run_handler(request)
+            return self._run_by_rule(request, run)
+        return run(request)
 
     async def _call_caught_up(self, request: Request) -> Answer:
         """Serve a request once this node has the topology that its client has seen."""

@@ -261,7 +261,7 @@ class _Saving:
             return await self._write_after_conversion()
         record = request.server.state.records.shared(opened.name)
         try:
-            if request.listener.strong_groups and strong_batches.is_for_sequence(request, batch):
+            if (opened.is_strong or request.listener.strong_groups) and strong_batches.is_for_sequence(request, batch):
                 return await strong_batches.post(request, batch)
             if strong.END in record:
                 return await strong_batches.post_after_sequence(request, batch)

@@ -15,10 +15,7 @@ async def get(request: Request) -> Response:
     server = request.server
     if (shard_map := server.state.sharded.get(name)) is None:
         return json_response(await server.consistency.describe(named_record(request, name)["DatabaseName"]))
-    status = await server.consistency.describe_shards(shard_map)
-    if status["Consistency"] != status["Wanted"]:
-        status["WaitsFor"] = await server.sharding.conversions.find_obstacle(shard_map) or None
-    return json_response(status)
+    return json_response(await server.consistency.describe_shards(shard_map))
 
 
 async def put(request: Request) -> Response:

@@ -185,8 +185,6 @@ async def create(request: Request) -> Response:
         if earlier_shards := await kept_shards(state, network, name):
             record, copies = with_shards(record, earlier_shards), 1
             has_kept_shards = True
-            if earlier_shards[0].get("IsStrong"):
-                record = _with_default_mode(record, strong.STRONG)
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
         else:
@@ -214,14 +212,6 @@ async def _find_holders(request: Request, record: Record, copy_count: int) -> li
     if not is_strong and copy_count == 1:
         return []
     return await find_holders(server.state, server.sharding.network, record["DatabaseName"], is_patient=is_strong)
-
-
-def _with_default_mode(record: Record, mode: str) -> Record:
-    """Return the record of a new database with the server's consistency, unless it names its own."""
-    if mode == strong.EVENTUAL or strong.setting_of(record):
-        return record
-    settings = checked_settings(typed(record, Settings=OBJECT).get("Settings") or {})
-    return {**record, "Settings": strong.with_setting(settings, mode)}
 
 
 def addresses(request: Request, tags: list[str]) -> list[str]:

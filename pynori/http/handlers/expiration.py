@@ -36,8 +36,7 @@ async def expire(request: Request) -> Response:
     """Delete those of the documents `Ids` that have expired by `Now`, and list the remaining ones as `Kept`."""
     opened = request.open_database()
     ids = ids_to_expire(request)
-    shard = None if opened.strong is None else opened.strong.shard
-    if shard is not None:
+    if (shard := opened.shard.instance) is not None:
         await shard.wait_for_batches(ids)
     result = await opened.time_rules.expire(ids)
     if opened.shard.instance is not None:

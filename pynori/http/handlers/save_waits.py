@@ -73,7 +73,7 @@ class Waits:
         """Wait as the first request did, for a save that is repeated here or on a replica. Raises: TimeoutExpired."""
         database = self.opened.database
         is_replica = not id.is_for(database.id)
-        if is_replica and self.opened.strong is None and self.replicas_ms is not None and self.needs_replicas:
+        if is_replica and not self.opened.is_strong and self.replicas_ms is not None and self.needs_replicas:
             check = partial(has_arrived_whole, database, results, id)
             if not await gil.run(len(results) > GIL_STEP_ITEMS, check):
                 raise TimeoutExpired(f"the save is stored on node {id.node_tag}, but this node may lack a part of it")
@@ -90,7 +90,7 @@ class Waits:
     async def _run_on_shards(self, results: Sequence[Any], wait_here: Callable[[], Awaitable[None]]) -> None:
         """Wait here and, in a sharded database, on the other shards that hold some of the documents."""
         instance = self.opened.shard.instance
-        if instance is None or ((self.replicas_ms is None or instance.is_strong) and self.indexes_ms is None):
+        if instance is None or self.indexes_ms is None:
             await wait_here()
             return
         shards = instance.shards
@@ -118,7 +118,7 @@ class Waits:
         """Wait on this instance. `rows` are results that name all that the save has written, if that is known."""
         database = self.opened.database
         etag = database.last_etag
-        if self.replicas_ms is not None and self.opened.strong is None:  # A strong save has a majority.
+        if self.replicas_ms is not None and not self.opened.is_strong:  # A strong save has a majority.
             wait = self.opened.replication.wait_for_replicas(
                 etag,
                 self.replica_count,

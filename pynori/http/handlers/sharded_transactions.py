@@ -150,10 +150,9 @@ class ShardedCommit:
 
     async def _confirm(self, surveys: Surveys, lock_name: bytes) -> None:
         """Raise _LostRound unless all surveys still hold. The next round reports a shard that stays unavailable."""
-        raft_index = max(survey.raft_index for _, survey in surveys)
 
         def confirm(shard: Shard, survey: Survey) -> Awaitable[bool]:
-            arguments = (survey.instance_id, survey.changed_etags, lock_name, raft_index)
+            arguments = (survey.instance_id, survey.changed_etags, lock_name)
             return self._shards.call(shard, isolation.CONFIRM_SURVEY_CALL, *arguments)
 
         with suppress(PynoriError):

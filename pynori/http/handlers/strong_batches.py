@@ -48,6 +48,7 @@ from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
+from pynori.sharding.strong.conditions import Condition
 from pynori.sharding.strong.instance import StrongShard
 from pynori.strong.member import Member
 
@@ -56,7 +57,7 @@ _GUARDS_AT_ONCE: Final = 256  # far below the number of commands that may wait f
 
 def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
     """Return whether a cluster-wide batch is served here. One that was is also repeated here after a conversion."""
-    if request.open_database().strong is None:
+    if not request.open_database().is_strong:
         return _find_receipt(request) is not None
     return batch.guards is not None or not all(isinstance(command, ValueCommand) for command in batch.commands)
 
@@ -118,7 +119,7 @@ class _StrongBatch:
         condition = b""
         if proposal.values:
             condition = encode_condition(proposal.values, request.raft_request_id(), self._state.node_tag)
-        if isinstance(shard := self._opened.shard.instance, StrongShard):
+        if (shard := self._opened.shard.instance) is not None:
             results = await self._write_on_shards(shard, batch, condition)
         elif (guards := self._parsed.guards) is None:
             results = await self._write(batch, condition)
@@ -175,13 +176,14 @@ class _StrongBatch:
         return instance.member
 
     async def _write_on_shards(self, shard: StrongShard, batch: Batch, condition: bytes) -> list[CommandResult]:
-        if condition:
-            write = partial(shard.submit_with, batch, partial(self._write_if, condition))
-        else:
-            write = partial(shard.submit_confirmed, batch)
+        values = Condition(condition)
+        write = partial(shard.submit_if, batch, values) if condition else partial(shard.submit_confirmed, batch)
         if self._parsed.guards is None and not self._opened.database.precedence.entries:
-            return await write(None)
-        return await ShardedCommit(self._request, shard, self._parsed.guards or Guards()).run(batch, write)
+            results = await write(None)
+        else:
+            results = await ShardedCommit(self._request, shard, self._parsed.guards or Guards()).run(batch, write)
+        self._index = values.raft_index
+        return results
 
     async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
         self._opened.database.admission.check_takes_guards()
@@ -190,10 +192,10 @@ class _StrongBatch:
             return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)
         return await self._write_if(condition, batch)
 
-    async def _write_if(self, condition: bytes, batch: Batch, timestamp: int = 0) -> list[CommandResult]:
+    async def _write_if(self, condition: bytes, batch: Batch) -> list[CommandResult]:
         await self._state.driver.read_barrier()  # A commit that the cluster cannot decide holds up all requests.
         await self._require_member().turns.give_way_to_readers()
-        decision, results = await self._require_member().write_if(batch, condition, timestamp)
+        decision, results = await self._require_member().write_if(batch, condition, 0)
         if not decision.holds:
             raise ClusterTransactionConcurrency(decision.result["message"], decision.result["violations"])
         self._index = decision.result["index"]
@@ -207,6 +209,9 @@ class _StrongBatch:
         await request_ids.void_name(self._opened.database, _receipt_name(request))
         if (shard := self._opened.shard.instance) is not None:
             shard.admit()  # Behind a fence, its successors may not hear that the id is void.
+            if any(isinstance(command, ValueCommand) for command in self._commands):
+                with suppress(RequestIdExpired):  # The cluster decides such a batch, even without its receipt.
+                    await self._state.transactions.settle(request.raft_request_id())
         if (receipt := _find_receipt(request)) is None:
             raise OutcomeNotKnown("the request id has expired")
         return await self.repeat(receipt)

@@ -71,7 +71,7 @@ def database(request: Request) -> Response:
         topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
         if request.flag("identity"):
             topology["DatabaseIdentity"] = shard_map.id
-        return json_response({**topology, "HasStrongShards": True} if shard_map.is_strong else topology)
+        return json_response(topology)
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     topology = state.shapes.database_topology(name, request.base_url(), request.node_urls()) | cluster_id

@@ -31,13 +31,11 @@ class LatestDocuments:
         self._shards = shards
         self._reads: dict[str, _ShardRead] = {}  # by the id of the instance
         self._fetch_count = 0
-        self._raft_index = 0
 
     async def fetch(self, shard: Shard, ids: list[str]) -> Any:
-        documents, instance_id, etag, raft_index = await self._shards.call(shard, isolation.FETCH_CALL, ids)
+        documents, instance_id, etag = await self._shards.call(shard, isolation.FETCH_CALL, ids)
         self._reads.setdefault(instance_id, _ShardRead(shard, etag)).ids += ids[: len(documents)]
         self._fetch_count += 1
-        self._raft_index = max(self._raft_index, raft_index)
         return documents
 
     async def confirm(self) -> bool:
@@ -45,7 +43,7 @@ class LatestDocuments:
         if self._fetch_count <= 1:
             return True
         confirmations = (
-            self._shards.call(read.shard, isolation.CONFIRM_FETCH_CALL, read.ids, id, read.etag, self._raft_index)
+            self._shards.call(read.shard, isolation.CONFIRM_FETCH_CALL, read.ids, id, read.etag)
             for id, read in self._reads.items()
         )
         return all(await together(confirmations))
@@ -61,7 +59,6 @@ class HeldDocuments:
         self._snapshots: dict[int, tuple[Instance, bytes]] = {}  # by the number of the shard
         self._versions: dict[int, tuple[str, int]] = {}  # the instance's id and etag, for those outside the cut
         self._cut_numbers: set[int] = set()
-        self._raft_index = 0
 
     async def take_cut(self, server: Server, numbers: set[int]) -> None:
         """Take the snapshots of some shards together. Any other is taken when it is first needed."""
@@ -78,10 +75,9 @@ class HeldDocuments:
         send = self._shards.network.send
         instance, lease = await self._shards.reach(shard, lambda to: send(to, isolation.HOLD_CALL, ()), writes=False)
         self._leases.append(lease)
-        snapshot_id, instance_id, etag, raft_index = lease.value
+        snapshot_id, instance_id, etag = lease.value
         self._snapshots[shard.number] = (instance, snapshot_id)
         self._versions[shard.number] = (instance_id, etag)
-        self._raft_index = max(self._raft_index, raft_index)
 
     async def fetch(self, shard: Shard, ids: list[str]) -> Any:
         await self._hold(shard)
@@ -93,10 +89,8 @@ class HeldDocuments:
         if self._cut_numbers:
             return all(shard.number in self._cut_numbers for shard, _ in wanted)
         await together(self._hold(shard) for shard, _ in wanted)
-        if len(wanted) == 1 and not self.map.is_strong:  # A strong shard has yet to wait for its locks.
-            return True
         confirmations = (
-            self._shards.call(shard, isolation.CONFIRM_FETCH_CALL, ids, *self._versions[shard.number], self._raft_index)
+            self._shards.call(shard, isolation.CONFIRM_FETCH_CALL, ids, *self._versions[shard.number])
             for shard, ids in wanted
         )
         return all(await together(confirmations))

@@ -66,9 +66,6 @@ def load(orchestrator: Orchestrator, ids: list[str]) -> Reply:
 
 
 async def _load_from_shards(orchestrator: Orchestrator, ids: list[str]) -> Answer:
-    if not _is_isolated(orchestrator):
-        loading = _Load(orchestrator, ids, None)
-        return await loading.respond(loading.pieces())
     for _ in range(_ATTEMPTS_BEFORE_SNAPSHOTS):
         latest = LatestDocuments(orchestrator.shards, orchestrator.map)
         loading = _Load(orchestrator, ids, latest)
@@ -103,16 +100,10 @@ async def _hold_snapshots(orchestrator: Orchestrator, ids: list[str]) -> HeldDoc
         cut_numbers.update(shard.number for shard, _ in wanted)
 
 
-def _is_isolated(orchestrator: Orchestrator) -> bool:
-    """Return whether loads see whole batches. Eventually consistent copies stay readable instead if a node fails."""
-    shard_map = orchestrator.map
-    return shard_map.is_strong or all(shard.has_one_copy for shard in shard_map.shards)
-
-
 class _Load:
     """A load that needs several shards. A large response is streamed, and has no ETag."""
 
-    def __init__(self, orchestrator: Orchestrator, ids: list[str], source: DocumentSource | None) -> None:
+    def __init__(self, orchestrator: Orchestrator, ids: list[str], source: DocumentSource) -> None:
         self._source = source
         self._orchestrator = orchestrator
         self._request = request = orchestrator.request

@@ -21,19 +21,18 @@ import msgspec
 
 from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
 from pynori.documents.precedence import WHOLE_DATABASE
-from pynori.documents.wire import PREFERRED_FIELD
 from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
 from pynori.http.core.barriers import needs_cut
-from pynori.http.core.request import Request
+from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stream import read_whole
 from pynori.http.sharding import forwarding
 from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
+from pynori.http.sharding.pending_batches import read_after_batches
 from pynori.letters import to_lower
 from pynori.server.sharding.read_cuts import ReadCut
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
 
-_PREFERRED: Final = PREFERRED_FIELD.lower().encode()
 SHARD_NUMBER: Final = "shardnumber"  # a query key that sends any request to one shard, with `nodeTag` to one instance
 CONDITIONS: Final = (b"if-none-match", b"if-match", b"if-modified-since")
 
@@ -229,8 +228,6 @@ class Rule:
             opened, _ = request.listener.server.databases.look_up(to_lower(request.database_name))
             if self.is_gated and opened is not None and opened.shard.instance is not None:
                 opened.shard.instance.admit()
-                if _PREFERRED in request.fields:
-                    opened.shard.instance.admit_as_preferred()
             return None
         if self.forwarded_id is not None:
             sent = FORWARDER.forward(request, self.forwarded_id(request), _after_failed_forward)
@@ -241,6 +238,9 @@ class Rule:
         except ShardMoved:
             return _after_move(request)
         return _again_after_move(request, reply) if type(reply) is CoroutineType else reply
+
+    def read_on_shard(self, run: Handler, request: Request) -> Reply:
+        return read_after_batches(run, request) if self.is_gated else run(request)
 
     def begin(self, request: Request, is_repeated: bool) -> Reply:
         """Make one attempt with the present map."""

@@ -69,7 +69,7 @@ async def plan_without_index(server: Server, group_name: str, request: QueryRequ
 
 def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
     """Try the native stages on this node's instances of some shards, without a call."""
-    if any(shard.is_strong for shard in shards):  # They have to pass a barrier first.
+    if any(shard.has_log for shard in shards):  # They have to pass a barrier first.
         return None
     try:
         instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]

@@ -90,13 +90,13 @@ async def change_definition(orchestrator: Orchestrator) -> Answer:
 async def until_followed(orchestrator: Orchestrator) -> None:
     """Wait up to CATCH_UP_S_MAX until the reachable shards have applied the cluster's latest state.
 
-    Strong shards must all confirm it, unless the route is one that works in a minority. Raises OutcomeNotKnown.
+    Shards with a log must all confirm it, unless the route is one that works in a minority. Raises OutcomeNotKnown.
     """
     shards = orchestrator.shards
-    if orchestrator.map.is_strong and orchestrator.request.route.strong is not None:
+    if any(shard.has_log for shard in orchestrator.map.shards) and orchestrator.request.route.strong is not None:
         try:
             await orchestrator.request.server.state.driver.read_barrier()  # Later shards start with the change.
-            await together(call_any_member(shards, shard, PUBLISH) for shard in shards.map.shards)
+            await together(call_any_member(shards, shard, PUBLISH) for shard in shards.map.shards if shard.has_log)
         except PynoriError as error:
             raise OutcomeNotKnown(f"the change is made, but some shards may not follow it yet: {error}") from error
     with suppress(TimeoutError, PynoriError):

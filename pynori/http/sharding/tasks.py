@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import InvalidArgument
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
@@ -27,19 +26,12 @@ def register(server: Server) -> None:
     server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections, Needs.CURRENT)
     server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics, Needs.CURRENT)
     server.sharding.calls.register("cdc read", _serve_cdc_read)
-    server.sharding.calls.register("cdc replicated", _serve_cdc_replicated)
 
 
 async def _serve_cdc_read(opened: OpenDatabase, name: str, *arguments: Any) -> Any:
     from pynori.server.tasks.etl.cdc_shards import serve_read  # only a server with a sink needs the package
 
     return await serve_read(opened.database, name, *arguments)
-
-
-async def _serve_cdc_replicated(opened: OpenDatabase, count: int) -> None:
-    await opened.replication.wait_for_replicas(
-        opened.database.last_etag, count, limits.PEER_RESPONSE_WAIT_MS, throw=True
-    )
 
 
 async def _define_on(orchestrator: Orchestrator, shard: Shard) -> Answer:

@@ -39,8 +39,7 @@ from pynori.server.parts.strong.instance import issuer_of
 from pynori.server.server import Server
 from pynori.server.sharding import precedence
 from pynori.server.sharding.calls import Needs
-from pynori.server.sharding.isolation import Isolation
-from pynori.sharding.eventual.instance import EventualShard
+from pynori.server.sharding.isolation import Isolation, instance_of
 from pynori.sharding.parts import random_bucket
 from pynori.sharding.shards import Instance, together
 
@@ -94,7 +93,7 @@ def _batch(orchestrator: Orchestrator) -> Reply:
     request = orchestrator.request
     if request.query_text and QUERY_KEY in request.query:
         return _with_request_id(orchestrator)
-    if orchestrator.map.has_been_strong and request.query_text and request.raft_request_id():
+    if request.query_text and request.raft_request_id():
         # Every repetition must meet the receipt, so the choice cannot be random.
         return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
     if request.stream is not None:
@@ -110,17 +109,15 @@ def _with_request_id(orchestrator: Orchestrator) -> Reply:
     opened = _instance_of_request_id(request)
     if opened is None:
         return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
-    if opened.strong is not None or orchestrator.map.is_strong:  # It is retired, and can coordinate nothing.
+    instance = instance_of(opened)
+    if opened.strong is not None or not instance.shard.is_current:  # It is retired, and can coordinate nothing.
         return _only_repeat(opened, request)
-    if isinstance(instance := opened.shard.instance, EventualShard) and instance.shard.is_current:
-        if not instance.is_preferred:
-            return _only_repeat(opened, request)
-        instance.catch_up.admit()
+    instance.admit()
     return run_here(opened, shard_request(request))
 
 
 async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
-    """Serve a batch on an instance that is no longer the preferred one, without writing it.
+    """Serve a batch on an instance that has been replaced, without writing it.
 
     The request id is voided first. The handler then repeats the stored response, or says that the id has expired.
     """
@@ -160,13 +157,12 @@ def _has_issued(opened: OpenDatabase, id: RequestId) -> bool:
 
 
 def _strong_issuer(orchestrator: Orchestrator) -> Shard | None:
-    """Return the strong shard that has issued a request id, unless it has been replaced."""
-    if not orchestrator.map.is_strong:
-        return None
+    """Return the shard whose log has issued a request id, unless it has been replaced."""
     request = orchestrator.request
     issuer = RequestId.parse(request.text(QUERY_KEY)).instance
     records = request.server.state.records
-    return next((shard for shard in orchestrator.map.shards if issuer_of(records.shared(shard.name)) == issuer), None)
+    logged = (shard for shard in orchestrator.map.shards if shard.has_log)
+    return next((shard for shard in logged if issuer_of(records.shared(shard.name)) == issuer), None)
 
 
 def outcome(orchestrator: Orchestrator) -> Reply:

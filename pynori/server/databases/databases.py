@@ -313,7 +313,7 @@ class Databases(OpenDatabases):
         if not hard:
             await self._state.sharded.wait_for_retirement(name)
             shard_map = self._state.sharded.get(name)
-            if self._shard_host and shard_map and shard_map.is_strong and len(shard_map.shards) > 1:
+            if self._shard_host and shard_map and len(shard_map.shards) > 1:
                 now = wire_time(self._clock.now())
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
         raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[], **condition)
@@ -565,7 +565,7 @@ class Databases(OpenDatabases):
         loop = asyncio.get_running_loop()
         deadline = loop.time() + limits.DATABASE_MADE_WAIT_MS / 1_000
         records = self._state.records
-        while records.has(name) and strong.is_converting_in_place(records.shared(name)) and loop.time() < deadline:
+        while records.has(name) and strong.is_converting(records.shared(name)) and loop.time() < deadline:
             if self._state.away() and strong.conversion_of(records.shared(name)).waits_for:
                 return
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)

@@ -1,4 +1,4 @@
-"""Brings strong shards to rest before their database is deleted and its files are kept.
+"""Brings shards to rest before their database is deleted and its files are kept.
 
 **Invariant:** the folders that the cluster offers to a later database have all of a batch or none. The logs go with the
 deletion, so nobody could end a batch afterwards. All shards are therefore fenced first, the deletion is conditional on

@@ -136,6 +136,11 @@ class OpenDatabase:
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
+    @property
+    def is_strong(self) -> bool:
+        """Whether it gives the guarantees of a strong database. A shard with one copy does so without a log."""
+        return self.strong is not None or self.shard.instance is not None
+
     def _make_strong_instance(self, record: Record) -> StrongInstance:
         assert self._strong_node is not None
         return StrongInstance(self.database, record, self._state, self._strong_node, self.wake)

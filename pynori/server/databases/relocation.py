@@ -141,11 +141,10 @@ async def spread_leads(
 ) -> list[Move]:
     """Even out the first Members of a database's shards over the `targets`, and return the changes.
 
-    A shard that is being moved or has a fixed order keeps its first Member, and all do during a resharding. So do
-    eventual shards: their handover is a failover, during which two Members can take writes that conflict.
+    A shard that is being moved or has a fixed order keeps its first Member, and all do during a resharding.
     """
     is_resharding = any(group.state is State.FILLING for group in shard_map.groups)
-    if not shard_map.is_strong or shard_map.is_disabled or is_resharding:
+    if shard_map.is_disabled or is_resharding:
         return []
     topologies = {shard.name: shard.topology for shard in shard_map.shards}
     candidates = {}

@@ -24,7 +24,6 @@ from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encod
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.sharding import inherited_receipts
-from pynori.sharding.eventual.instance import EventualShard
 from pynori.sharding.instance import COORDINATE_CALL, ShardInstance
 from pynori.sharding.strong import calls
 from pynori.sharding.strong.instance import StrongShard
@@ -35,7 +34,7 @@ Handler = Callable[..., Any]
 class Needs(Enum):
     """The state that an instance must be in to accept a call, from the strictest to the most lenient."""
 
-    SERVING = "it serves its buckets now, and has passed a read barrier if it is strong"
+    SERVING = "it serves its buckets now, and has passed a read barrier if it has a log"
     ADMITTED = "it serves them; the handler or the writer consults the other members"
     CURRENT = "it could serve them, though it may lag behind a sibling; a task runs on one node, and needs no more"
     OPEN = "it is open, whatever the state of its group, and even while it is being removed from the group"
@@ -44,7 +43,6 @@ class Needs(Enum):
 # Looking up a member of an enum is slow, and every call needs these.
 _SERVING = Needs.SERVING
 _OPEN = Needs.OPEN
-_OF_PREFERRED = (Needs.SERVING, Needs.ADMITTED)
 
 
 class _Registered(NamedTuple):
@@ -103,8 +101,6 @@ class ShardCalls:
             raise ShardMoved(f"database '{name}' is not sharded on this node")
         if needs is not _OPEN:
             instance.admit()
-        if needs in _OF_PREFERRED and isinstance(instance, EventualShard) and not instance.catch_up.is_sole:
-            instance.catch_up.admit()
         return opened
 
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
@@ -125,10 +121,8 @@ class ShardCalls:
             raise ShardMoved("the server is stopping")
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance
-        if needs in _OF_PREFERRED and instance is not None and stamp not in (None, instance.shard.stamp):
-            instance.admit_as_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
         given = (opened, input, *arguments) if takes_input else (opened, *arguments)
-        if needs is _SERVING and isinstance(instance, StrongShard):
+        if needs is _SERVING and instance is not None and instance.shard.has_log:
             return _run_after_barrier(instance, partial(handler, *given))
         return handler(*given)
 
@@ -182,13 +176,7 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     (calls.DROP, StrongShard.serve_drop, Needs.OPEN),
     (calls.SETTLE, StrongShard.serve_settle, Needs.OPEN),
     (calls.IS_RUNNING, StrongShard.serve_is_running, Needs.OPEN),
-    ("prepare", EventualShard.serve_prepare, Needs.SERVING),
-    ("stand by", EventualShard.serve_stand_by, Needs.OPEN),
-    ("part state", EventualShard.serve_part_state, Needs.OPEN),
     ("copy pause", ShardInstance.serve_copy_pause, Needs.OPEN),
-    ("apply", EventualShard.serve_apply, Needs.OPEN),
-    ("abort", EventualShard.serve_abort, Needs.OPEN),
-    ("decision", EventualShard.serve_decision, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("departures", ShardInstance.serve_departures, Needs.OPEN),
     (inherited_receipts.CALL, ShardInstance.serve_receipts, Needs.OPEN),

@@ -14,7 +14,6 @@ This module has nothing to do with the changes API, which is in `change_watchers
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -35,8 +34,6 @@ from pynori.errors import (
     NamedDatabaseDoesNotExist,
     NotSupportedInSharding,
     OperationFailed,
-    RaftConcurrency,
-    Unavailable,
 )
 from pynori.letters import to_lower
 from pynori.runtime.system.rand import Rand, base64_id
@@ -49,7 +46,6 @@ from pynori.sharding.shards import Network
 
 # The field of `ShardedDatabase` that says when moves were last cancelled. The balancer pauses after that.
 CANCELLED_AT: Final = "MoveCancelledAt"
-STRONG_VOTERS_MIN: Final = 3
 
 Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
 
@@ -90,10 +86,11 @@ class ShardChanges:
     async def create(self, given: Record, replication_factor: int, has_kept_files: bool = False) -> CreatedDatabase:
         """Create a database from a record with `Sharding`, as RavenDB takes it. Raises AlreadyExists.
 
-        A strong group starts empty, so shards that take over kept files have to be converted afterwards.
+        A log starts empty, so shards that take over kept files get theirs afterwards, by a conversion.
         """
         requested = given["Sharding"]
         record = await self._databases.checked({**given, "Sharding": None, "Topology": None})
+        strong.refuse_eventual_shards(record)
         name = record["DatabaseName"]
         self._state.records.check_creation()
         await self._state.found()
@@ -105,40 +102,15 @@ class ShardChanges:
         full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(full_record, find_corrections(full_record["Indexes"].values()))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
-        if strong.is_wanted(full_record):
-            await self.require_known_writers(name)
-            groups = _with_consistency(groups, is_strong=not has_kept_files)
-        elif not has_kept_files and self._is_strong_by_default(full_record, groups):
-            full_record["Settings"] = strong.with_setting(full_record["Settings"], strong.STRONG)
-            groups = _with_consistency(groups, await self.can_become_strong(name))
+        if not has_kept_files:
+            groups = _with_logs(groups)
+        if any(group.get("IsStrong") for group in groups) and not self._state.driver.is_alone:
+            await self._state.driver.read_barrier()
+            await wait_for_former_instances(self._state, self._network, name)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
-
-    def _is_strong_by_default(self, record: Mapping[str, Any], groups: Sequence[Mapping[str, Any]]) -> bool:
-        """Return whether a new database names no consistency, and has replicas of which a majority can fail over."""
-        if strong.setting_of(record) or all(len(group["Members"]) == 1 for group in groups):
-            return False
-        return len(topology.urls(self._state.topology, topology.MEMBER)) >= STRONG_VOTERS_MIN
-
-    async def require_known_writers(self, name: str, groups: Sequence[Shard] = ()) -> None:
-        """Raise an error if an eventually consistent instance of a name could go on writing beside strong shards."""
-        for group in groups:
-            members = group.members if group.is_current else ()
-            if not group.is_strong and (others := sorted(set(group.topology.instances) - set(members))):
-                raise Unavailable(f"{group.title} has yet to catch up or to hand over on node {', '.join(others)}")
-        if not self._state.driver.is_alone:
-            await self._state.driver.read_barrier()
-            await wait_for_former_instances(self._state, self._network, name)
-
-    async def can_become_strong(self, name: str, groups: Sequence[Shard] = ()) -> bool:
-        """Return whether new shards can be strong at once. Otherwise `conversions.py` replaces them later."""
-        try:
-            await self.require_known_writers(name, groups)
-        except (Unavailable, OperationFailed):
-            return False
-        return True
 
     async def _wait_until_served(self, name: str) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
@@ -161,7 +133,7 @@ class ShardChanges:
         wanted = [(shard_map.lost if replaces_lost else (), nodes)]
         factor = replication_factor or Topology.of_record(record).replication_factor
         groups = await self._empty_groups(record, factor, wanted, shard_map.shards)
-        (group,) = _with_consistency(groups, shard_map.is_strong)
+        (group,) = _with_logs(groups)
         _, number = await self._state.sharded.propose("add_shard", database=name, group=group)
         shard = self._state.sharded.find(name).numbered(number)
         await self._databases.until_made(shard.name)
@@ -228,6 +200,8 @@ class ShardChanges:
         shard_map = self._state.sharded.get(name)
         if shard_map is not None and shard_map.resharding is not None:
             raise busy_error(shard_map)
+        if shard_map is not None and (waiting := [source for source in change.sources if source.awaits_log]):
+            raise OperationFailed(f"{waiting[0].title} is being made strong. Wait for that.")
         replaced = {source.group_id for source in change.sources}
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard.group_id not in replaced]
         factor = change.replication_factor or max(source.topology.replication_factor for source in change.sources)
@@ -248,31 +222,20 @@ class ShardChanges:
         record = self._state.records.shared(change.sources[0].name)
         corrections = {} if sharding.is_shard(record) else find_corrections(record["Indexes"].values())
         targets = await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members)
-        shard_map = self._state.sharded.get(change.name)
-        is_strong_by_default = shard_map is None and self._is_strong_by_default(record, targets)
-        is_strong = strong.is_strong(record)
-        if shard_map is None or len(change.sources) == len(shard_map.shards):
-            groups = change.sources if shard_map is None else shard_map.groups
-            is_wanted = is_strong_by_default or strong.is_wanted(record)
-            is_strong = is_wanted and (is_strong or await self.can_become_strong(change.name, groups))
         index, _ = await self._state.sharded.propose(
             "begin",
             database=change.name,
             sources=[source.group_id for source in change.sources],
-            targets=_with_consistency(targets, is_strong),
+            targets=_with_logs(targets),
             bytes_per_second=bytes_per_second,
             at=wire_time(self._clock.now()),
             reason=change.reason,
-            is_strong_by_default=is_strong_by_default,
             **({CORRECTIONS: corrections} if corrections else {}),
         )
         return index
 
     async def cancel(self, name: str) -> None:
-        """End the resharding or the moves of shards that are under way, and delete what they have copied.
-
-        A conversion of the consistency would begin again, so its setting is put back.
-        """
+        """End the resharding or the moves of shards that are under way, and delete what they have copied."""
         shard_map = await self._map(name)
         now = wire_time(self._clock.now())
         if shard_map.resharding is None and (copies := _unfinished_moves(shard_map)):
@@ -282,19 +245,7 @@ class ShardChanges:
             for group, node in copies:
                 await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
             return
-        stored = self._state.records.shared(shard_map.record_name)
-        is_other_resharding = shard_map.resharding is not None and not shard_map.changes_consistency
-        if is_other_resharding or not strong.setting_of(stored) or not strong.is_converting(stored):
-            await self.cancel_resharding(shard_map)
-            return
-        await self._state.records.update(shard_map.record_name, _keep_consistency)
-        if (shard_map := self._state.sharded.find(name)).changes_consistency:
-            with suppress(RaftConcurrency):  # The leader has cancelled it first.
-                await self.cancel_resharding(shard_map)
-
-    async def cancel_resharding(self, shard_map: ShardMap) -> None:
         id = _running_resharding(shard_map)["Id"]
-        now = wire_time(self._clock.now())
         await self._state.sharded.propose("cancel", database=shard_map.name, id=id, at=now, why="Cancelled")
 
     async def set_rate(self, name: str, bytes_per_second: int) -> None:
@@ -335,6 +286,7 @@ class ShardChanges:
         record = None if sharding.SEPARATOR in name else self._state.records.get(name)
         if record is None:
             raise NamedDatabaseDoesNotExist(name)
+        strong.refuse_eventual_shards(record)
         check_shardable(record, find_corrections(record["Indexes"].values()))
         group_topology = Topology.of_record(record)
         state = sharding.State.SERVING
@@ -400,24 +352,9 @@ class ShardChanges:
         ]
 
 
-def conversion_of(shard_map: ShardMap) -> Change:
-    """Return the change that replaces each shard by one with the same buckets and nodes."""
-    shards = shard_map.all_shards()
-    if copied := next((shard for shard in shards if shard.topology.promotables or shard.topology.moves), None):
-        raise OperationFailed(f"{copied.title} is being copied to another node")
-    reason = f"a conversion to {'eventual' if shard_map.is_strong else 'strong'} consistency"
-    return Change(shard_map.name, shards, [(shard.buckets, _nodes_of(shard)) for shard in shards], reason)
-
-
-def _keep_consistency(record: Record) -> None:
-    """Change a shard's record so that it asks for the mode that the shard has."""
-    if sharding.state_of(record) is sharding.State.RETIRED:
-        raise OperationFailed("the conversion has already finished")
-    record["Settings"] = strong.with_setting(record["Settings"], strong.mode_of(record))
-
-
-def _with_consistency(groups: list[dict[str, Any]], is_strong: bool) -> list[dict[str, Any]]:
-    return [{**group, "IsStrong": True} for group in groups] if is_strong else groups
+def _with_logs(groups: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Give a log to those new groups that have several copies."""
+    return [{**group, "IsStrong": True} if len(group["Members"]) > 1 else group for group in groups]
 
 
 def _nodes_of(shard: Shard) -> Sequence[str]:

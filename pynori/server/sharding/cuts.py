@@ -74,8 +74,7 @@ class _Hold:
                     await self._wait_for(read_barrier())
                 pause.confirm()  # otherwise its successors may have written what this snapshot lacks
                 snapshot = take(index)
-                if self._instance.is_strong:  # Its writer may have followed other members meanwhile.
-                    pause.confirm()
+                pause.confirm()  # Its writer may have followed other members meanwhile.
                 return snapshot
 
     async def _wait_for(self, step: Awaitable[Result]) -> Result:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
@@ -11,7 +10,6 @@ from typing import Final, TypeVar
 from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
-from pynori.cluster.model.compare_exchange import POSITION
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.horizons import LAST_PURGED
@@ -24,7 +22,8 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.cuts import take_at_cut
 from pynori.server.sharding.leases import Lease
-from pynori.sharding.instance import ShardInstance, read_documents
+from pynori.sharding.instance import read_documents
+from pynori.sharding.strong.instance import StrongShard
 from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_changed_etags
 
 T = TypeVar("T")
@@ -35,7 +34,6 @@ CONFIRM_FETCH_CALL: Final = "confirm fetch"
 HOLD_CUT_CALL: Final = "hold cut"
 HOLD_CALL: Final = "hold documents"
 FETCH_HELD_CALL: Final = "fetch held"
-_CATCH_UP_S_MAX: Final = 1.0  # A cluster-wide transaction may be waiting for the locks of the very caller.
 
 
 class Isolation:
@@ -61,7 +59,7 @@ class Isolation:
         """Return the state of some collections, after the batches that are changing them now."""
         await wait_for_changes(opened, collection_keys)
         database = opened.database
-        return Survey(database.id, read_changed_etags(database, collection_keys), self._applied_index(opened))
+        return Survey(database.id, read_changed_etags(database, collection_keys))
 
     async def confirm_survey(
         self,
@@ -69,37 +67,18 @@ class Isolation:
         instance_id: str,
         changed_etags: dict[bytes, int],
         own_name: bytes,
-        raft_index: int = 0,
     ) -> bool:
         """Return whether some collections have not changed after some etags, and no other batch is changing them."""
-        try:
-            async with asyncio.timeout(_CATCH_UP_S_MAX):
-                await self._apply_until(opened, raft_index)
-        except TimeoutError:
-            return False
         if instance_id != opened.database.id or await _find_changing(opened, list(changed_etags), own_name):
             return False
         present = read_changed_etags(opened.database, changed_etags)
         return all(etag <= changed_etags[key] for key, etag in present.items())
 
-    def _applied_index(self, opened: OpenDatabase) -> int:
-        """Return a raft index that covers the cluster-wide transactions which earlier reads have seen."""
-        return min(opened.database.position(POSITION), self._state.raft_index) if opened.strong is None else 0
-
-    async def _apply_until(self, opened: OpenDatabase, raft_index: int) -> None:
-        """Apply the cluster-wide transactions that another shard has shown, since those may take no locks."""
-        if opened.transactions.last_applied < raft_index:
-            await self._state.wait_for_index(raft_index)
-            # A transaction that is cancelled midway would be applied again.
-            await asyncio.shield(opened.transactions.catch_up(raft_index))
-
     # ---- loads
 
-    async def fetch(self, opened: OpenDatabase, ids: list[str]) -> tuple[list[Fetched], str, int, int]:
-        """Return the first of some documents, the instance's id, its last etag at that time, and a raft index."""
-        instance = instance_of(opened)
-        if instance.is_strong:
-            await instance.wait_for_batches(ids)
+    async def fetch(self, opened: OpenDatabase, ids: list[str]) -> tuple[list[Fetched], str, int]:
+        """Return the first of some documents, the instance's id, and its last etag at that time."""
+        await instance_of(opened).wait_for_batches(ids)
 
         @with_our_errors
         def read() -> tuple[list[Fetched], int]:
@@ -107,13 +86,10 @@ class Isolation:
                 return read_documents(snapshot, ids, True), snapshot.counts()[2]
 
         documents, etag = await _read(opened, ids, read)
-        return documents, opened.database.id, etag, self._applied_index(opened)
+        return documents, opened.database.id, etag
 
-    async def confirm_fetch(
-        self, opened: OpenDatabase, ids: list[str], instance_id: str, etag: int, raft_index: int
-    ) -> bool:
+    async def confirm_fetch(self, opened: OpenDatabase, ids: list[str], instance_id: str, etag: int) -> bool:
         """Return whether some documents are unchanged since an etag, after the batches that lock them now."""
-        await self._apply_until(opened, raft_index)
         await instance_of(opened).wait_for_batches(ids)
         database = opened.database
         return instance_id == database.id and await _read(opened, ids, partial(_are_unchanged, database, ids, etag))
@@ -141,7 +117,7 @@ class Isolation:
         self._snapshots[id] = (database, snapshot)
         lease = Lease(partial(self._release, id))
         _, _, etag = snapshot.counts()
-        return Streamed((id, database.id, etag, self._applied_index(opened)), lease)
+        return Streamed((id, database.id, etag), lease)
 
     async def fetch_held(self, opened: OpenDatabase, id: bytes, ids: list[str]) -> list[Fetched]:
         if id not in self._snapshots:
@@ -162,7 +138,7 @@ class Isolation:
             snapshot.close()
 
 
-def instance_of(opened: OpenDatabase) -> ShardInstance:
+def instance_of(opened: OpenDatabase) -> StrongShard:
     if opened.shard.instance is None:
         raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     return opened.shard.instance

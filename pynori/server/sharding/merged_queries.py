@@ -25,7 +25,7 @@ from pynori_core.index import IndexSnapshot, IndexStore
 from pynori import limits
 from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
-from pynori.errors import IncompleteResult, IndexDiscarded, PynoriError, ShardMoved
+from pynori.errors import IncompleteResult, IndexDiscarded, PreconditionFailed, PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.index import Index
@@ -310,7 +310,8 @@ class Merge:
                 if answers is None:
                     continue
                 return self._build_index(definition, sources, None), answers
-        raise ShardMoved(f"the shards have different definitions of the index '{self._plan.index_name}'")
+        refusal = PreconditionFailed if question.request.moment_id else ShardMoved  # Held indexes never come to agree.
+        raise refusal(f"the shards have different definitions of the index '{self._plan.index_name}'")
 
     async def _merge_tallies(self, subjects: tallies.Subjects, streams: list[Items]) -> Answers | None:
         """Return the facets or suggestions, or None if the shards must count again with further facts."""

@@ -11,22 +11,22 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import topology
-from pynori.cluster.model.sharding import ShardMap
+from pynori.cluster.model.sharding import LAST_CONDITION, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import (
-    DatabaseClosed,
     DatabaseDoesNotExist,
     InvalidArgument,
     NodesNotReachable,
     PynoriError,
     ShardMoved,
+    Unavailable,
 )
 from pynori.letters import to_lower
-from pynori.runtime.net.calls import Items, Peer
+from pynori.runtime.net.calls import Items, Peer, decode
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
 from pynori.server.parts.strong.instance import StrongInstance
@@ -39,8 +39,6 @@ RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard t
 AWAY_DIAL_S: Final = 1.0  # How long to dial a node that the cluster's own channel cannot reach either.
 DISMISS_S_MAX: Final = 0.5  # for which a node that stops waits for the others to close their channels
 PING_CALL: Final = "ping"
-RELAY_CALL: Final = "relay"
-RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
 
 # Runs a call on this node, from the name and id of a group, the call's name, its arguments and its input stream.
 Serve = Callable[[str, str, str, Sequence[Any], Items | None], Awaitable[Any]]
@@ -100,10 +98,15 @@ class ShardNetwork:
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
         call = self.send_unwatched(instance, name, arguments, input)
-        shard_map = self._state.sharded.maps.get(to_lower(instance.name))
-        if shard_map is None or not shard_map.is_strong or instance.node == self._state.node_tag:
+        if instance.node == self._state.node_tag or not self._can_fail_over(instance.name):
             return call
         return self.silences.watch(asyncio.ensure_future(call), instance.node, self._find_member(instance.name))
+
+    def _can_fail_over(self, name: str) -> bool:
+        """Return whether a name is that of a shard whose calls need not wait for a frozen node."""
+        records = self._state.records
+        key = to_lower(name)
+        return key in self._state.sharded.maps and records.has(key) and len(records.instances(key)) > 1
 
     def send_unwatched(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
@@ -117,22 +120,6 @@ class ShardNetwork:
             return peer.call(name, addressed, input)
         return self._dial_and_call(instance.node, name, addressed, input)
 
-    async def send_through_others(self, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
-        async def send_through(relay: str) -> Any:
-            return await self.send(instance._replace(node=relay), RELAY_CALL, (instance.node, name, arguments))
-
-        others = [tag for tag in topology.nodes(self._state.topology) if tag not in (instance.node, self.node_tag)]
-        if not others:
-            raise NodesNotReachable("it does not respond")
-        others.sort(key=self.is_reachable, reverse=True)
-        return await _first_result(map(send_through, others[:RELAYS_MAX]))
-
-    def serve_relay(
-        self, group_name: str, group_id: str, input: Items | None, node: str, name: str, arguments: Sequence[Any]
-    ) -> Awaitable[Any]:
-        """Pass on a call of `send_through_others`."""
-        return self.send(Instance(node, group_name, group_id), name, arguments)
-
     async def next_change(self) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(RETRY_S):
@@ -141,20 +128,18 @@ class ShardNetwork:
     async def catch_up(self) -> None:
         await self._state.driver.read_barrier()
 
-    async def is_gone(self, instance: Instance) -> bool:
-        records = self._state.records
+    async def read_last_condition(self, home: Instance) -> int:
+        await self._state.driver.read_barrier()
+        last = self._state.tables["cluster"].get(LAST_CONDITION + home.group_id)
+        return 0 if last is None else int(last["index"])
 
-        def is_there() -> bool:
-            has_group = records.has(instance.name) and records.group_id(instance.name) == instance.group_id
-            return has_group and instance.node in records.instances(instance.name)
-
-        if is_there():
-            return False
+    async def decide_condition(self, home: Instance, id: str, after: int, condition: bytes) -> dict[str, Any] | None:
+        fields = {"name": home.name, "group": home.group_id, "id": id, "after": after}
         try:
-            await self._state.driver.read_barrier()  # this node may not have heard of the instance yet
-        except PynoriError:
-            return False
-        return not is_there()
+            _, decision = await self._state.sharded.propose("decide", **fields, **decode(condition))
+        except PynoriError as error:
+            raise Unavailable(f"the cluster has not decided a batch with compare-exchange values: {error}") from error
+        return cast("dict[str, Any] | None", decision)
 
     def _state_changed(self, changed: Changed) -> None:
         """Wake the callers of `next_change` if a record has changed."""
@@ -257,23 +242,3 @@ class ShardNetwork:
         if self._dialling:
             await asyncio.wait(self._dialling.values())
         await asyncio.gather(*(peer.close() for peer in [*self._peers.values(), *self._accepted]))
-
-
-async def _first_result(calls: Iterable[Awaitable[Any]]) -> Any:
-    """Return the result of the first call that succeeds.
-
-    If all fail, prefer to raise DatabaseClosed, which shows that a call has reached its target.
-    """
-    futures = [asyncio.ensure_future(call) for call in calls]
-    errors: list[PynoriError] = []
-    try:
-        for future in asyncio.as_completed(futures):
-            try:
-                return await future
-            except PynoriError as error:
-                errors.append(error)
-        raise max(errors, key=lambda error: isinstance(error, DatabaseClosed))
-    finally:
-        for unfinished in futures:
-            unfinished.cancel()
-        await asyncio.gather(*futures, return_exceptions=True)

@@ -216,7 +216,7 @@ async def _open_held(
     """Open a query on held moments. Raises RequestTimeout if its index does not reach them in time."""
     loop = asyncio.get_running_loop()
     wait_ms = request.wait_ms or BRIEF_WAIT_MS
-    deadline = loop.time() + wait_ms / 1_000
+    deadline = loop.time() + wait_ms / 1_000 + (0 if request.wait_ms is None else _RETRY_S_MAX)
     while True:
         try:
             async with AsyncExitStack() as unused:
@@ -226,6 +226,6 @@ async def _open_held(
                 unused.pop_all()
             return opened, held
         except PreconditionFailed as error:  # An index was replaced, or a shard has failed over.
-            if loop.time() > deadline + _RETRY_S_MAX:
+            if loop.time() > deadline:
                 raise RequestTimeout(f"the shards cannot hold a common snapshot: {error.message}") from error
         await asyncio.sleep(_RETRY_S)

@@ -1,12 +1,11 @@
 """The service that runs sharded databases on one node.
 
 It creates the network between shards and registers the calls that this node serves. Once a sharded database exists, it
-runs the balancer, the conversions of consistency, and a periodic loop, which
+runs the balancer and a periodic loop, which
 
 - opens channels in advance to the nodes from which requests may have to fail over;
-- drives each resharding, if this node is the cluster's leader;
-- has the instances that a resharding has retired deleted, once they are no longer needed (`hand_over.py`); and
-- has new shards delete the orphaned extensions that they have inherited (`orphans.py`).
+- drives each resharding, if this node is the cluster's leader; and
+- has the instances that a resharding has retired deleted, once they are no longer needed (`hand_over.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Final
 from prometheus_client.metrics_core import Metric
 
 from pynori.cluster.consensus.store import Changed
-from pynori.cluster.model import sharding
+from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -43,25 +42,28 @@ from pynori.server.sharding import (
     hand_over,
     kept_folders,
     metrics,
-    orphans,
-    renewals,
     room,
     subscription_deliveries,
 )
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
-from pynori.server.sharding.conversions import ShardConversions
-from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
+from pynori.server.sharding.network import ShardNetwork
 from pynori.sharding.copy_guard import CopySpace
-from pynori.sharding.eventual import catch_up
 from pynori.sharding.resharding import Resharding
 from pynori.sharding.shards import Shards
+from pynori.upgrade import sharding as old_batches
+from pynori.upgrade.cluster.shards import drop_eventual_setting, has_eventual_setting
 
 LOOK_S: Final = 0.25
 # How long a retired instance stays at least. Clients may still ask it for the outcome of a write.
 RETIRED_S_MIN: Final = 3.0
 DRAIN_S_MAX: Final = 2.0  # for the forwarded requests in progress at a stop, while new ones wait
 PAST_OPERATIONS_MAX: Final = 64  # deleted instances whose operations can still be looked up
+
+
+def _describe_old_batch(opened: OpenDatabase, id: bytes) -> old_batches.Knowledge:
+    assert opened.shard.old_batches is not None
+    return opened.shard.old_batches.describe(id)
 
 
 class ShardingService(Service):
@@ -73,19 +75,16 @@ class ShardingService(Service):
         self.calls.register("index output", hand_over.index_output, Needs.OPEN)
         self.calls.register("adopt vector", hand_over.adopt_vector, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
-        self.calls.register(catch_up.CALL, hand_over.send_missed_writes, Needs.OPEN)
         self.calls.register(last_fence.CALL, hand_over.store_commits, Needs.OPEN)
-        self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
+        self.calls.register(old_batches.CALL, _describe_old_batch, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.calls.register_for_node(room.CALL, partial(room.serve_room, databases))
         self.calls.register_for_node(room.SIZE_CALL, partial(room.serve_size, databases))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer, self._find_member)
-        self.calls.register_for_node(RELAY_CALL, self.network.serve_relay)
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
         self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
         self.changes = ShardChanges(databases, state, self.network, clock, rand)
-        self.conversions = ShardConversions(state, self.changes, self.network, clock)
         self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
         self._databases = databases
         self._state = state
@@ -93,7 +92,6 @@ class ShardingService(Service):
         self._tasks = Tasks()
         self._has_shards = asyncio.Event()
         self._resharding_tasks: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
-        self._ending_orphans: dict[str, asyncio.Task[None]] = {}  # by the name of the group
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._fenced_at: dict[str, float] = {}  # by the name of a database that is fenced for its deletion
@@ -150,7 +148,7 @@ class ShardingService(Service):
         outages = [
             problem for shard_map in self._state.sharded.all() for problem in missing_shards(self._state, shard_map)
         ]
-        return outages + self._balancer.problems + self.conversions.problems
+        return outages + self._balancer.problems
 
     def families(self) -> Iterator[Metric]:
         return metrics.families(self._state.sharded.all(), self._databases.open_databases())
@@ -159,7 +157,6 @@ class ShardingService(Service):
         if not self._state.sharded.maps:
             await self._has_shards.wait()  # a server without sharded databases does not wake up for them
         self._tasks.start("balancer", self._balancer.run())
-        self._tasks.start("conversions of shards", self.conversions.run())
         try:
             while True:
                 await asyncio.sleep(LOOK_S)
@@ -167,7 +164,7 @@ class ShardingService(Service):
                 self._drive_reshardings()
                 self._lift_abandoned_fences()
                 self._release_retired()
-                self._end_orphans()
+                await self._clear_way_to_logs()
         finally:
             await self._tasks.cancel()
 
@@ -227,18 +224,19 @@ class ShardingService(Service):
         with suppress(PynoriError, OSError):  # the next look tries again
             await hand_over.release_if_done(opened, shard_map, self._state)
 
-    def _end_orphans(self) -> None:
-        """Have the instances whose ancestors are gone look for orphans. After a failure, the next look starts again."""
-        running = self._ending_orphans = {name: task for name, task in self._ending_orphans.items() if not task.done()}
-        for shard_map in self._state.sharded.all():
-            for opened in self.local_instances(shard_map.name):
-                shard = shard_map.group(opened.name)
-                if shard is None or opened.name in running or self._state.node_tag not in shard.members:
-                    continue
-                with suppress(PynoriError):  # it is being closed
-                    if orphans.is_due(opened.database, shard, shard_map):
-                        ending = orphans.end_inherited(opened.database, shard.lineage)
-                        running[opened.name] = self._tasks.start(f"orphans of {opened.name}", ending)
+    async def _clear_way_to_logs(self) -> None:
+        """On the leader, undo the settings that would keep stored shards from becoming strong, and so from serving."""
+        records = self._state.records
+        for shard_map in self._state.sharded.all() if self._state.driver.is_leader else []:
+            with suppress(PynoriError):  # The next look tries again.
+                name = shard_map.record_name
+                if records.has(name) and has_eventual_setting(shard_map, records.shared(name)):
+                    await records.update(name, drop_eventual_setting)
+                for shard in shard_map.shards:
+                    if shard.awaits_log and shard.topology.paused:
+                        await records.change_topology(
+                            shard.name, lambda group: database_topology.with_paused(group, [])
+                        )
 
     async def drain(self, grace_s: float) -> None:
         """Let the forwarded requests in progress finish. New ones wait until their callers are dismissed."""

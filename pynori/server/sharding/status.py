@@ -30,7 +30,7 @@ async def describe(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     groups = await asyncio.gather(*(_describe_group(shards, group) for group in shard_map.groups))
     return {
         "DatabaseName": shard_map.name,
-        "Consistency": strong.STRONG if shard_map.is_strong else strong.EVENTUAL,
+        "Consistency": strong.EVENTUAL if any(shard.awaits_log for shard in shard_map.shards) else strong.STRONG,
         "Shards": groups,
         "LostBuckets": shard_map.lost,
         "Resharding": shard_map.resharding and {**shard_map.resharding, **await progress(shards, shard_map)},

@@ -19,6 +19,7 @@ from pynori_core.documents import merge_vectors
 from pynori.cluster.model import strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import RESTORING_ON, Record
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage
 from pynori.cluster.state import ClusterState
 from pynori.documents.kinds import Kind
@@ -67,7 +68,7 @@ class Conversion:
         return self._state.records.topology(self._name)
 
     async def run(self) -> None:
-        while self._state.records.has(self._name) and strong.is_converting_in_place(self._record):
+        while self._state.records.has(self._name) and strong.is_converting(self._record):
             try:
                 await self._attempt()
             except PynoriError as error:
@@ -97,7 +98,7 @@ class Conversion:
 
     def _has_default_of_eventual(self) -> bool:
         """Return whether this server's setting makes multi-master what would otherwise become strong."""
-        has_chosen = strong.setting_of(self._record) or strong.is_strong(self._record)
+        has_chosen = strong.setting_of(self._record) or strong.is_strong(self._record) or is_shard(self._record)
         return not has_chosen and self._databases.default_consistency == strong.EVENTUAL
 
     @staticmethod
@@ -196,8 +197,10 @@ class Conversion:
         if self._group.paused:
             raise Unavailable(f"replication is paused. Run: {format_group_command('resume-replication', self._name)}")
         progress = msgspec.convert(await self._ask_all(step), dict[str, Progress])
+        # An only instance is copied with its conflicts. A shard takes no request that could resolve them.
+        keeps_conflicts = len(progress) == 1 or is_shard(self._record)
         for tag, instance in sorted(progress.items()):
-            if instance.conflict_count and len(progress) > 1:  # An only instance is copied with them.
+            if instance.conflict_count and not keeps_conflicts:
                 raise Unavailable(f"node {tag} has documents in conflict. Resolve them.")
             if not instance.is_complete or (tag not in self._group.members and not self._group.is_drained(tag)):
                 raise Unavailable(f"node {tag} is not a member with all documents yet")

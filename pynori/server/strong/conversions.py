@@ -50,7 +50,7 @@ class Conversions(Service):
     def _state_changed(self, changed: Changed) -> None:
         for key in sorted(key for table, key in changed if table == "records"):
             record = self._state.tables["records"].get(key)
-            if record is not None and strong.is_converting_in_place(record):
+            if record is not None and strong.is_converting(record):
                 self._goals[key] = _Goal(record["DatabaseName"], group_id(record), strong.is_wanted(record))
                 self._changed.set()
             else:

@@ -11,7 +11,7 @@ import msgspec
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori.cluster.model import strong
-from pynori.cluster.model.sharding import ShardMap, State, plain_name
+from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
@@ -163,19 +163,19 @@ class ConsistencyStatus(Service):
 
     async def describe_shards(self, shard_map: ShardMap) -> dict[str, Any]:
         """Return the status of a sharded database, with that of each shard in `Shards`."""
-        record = self._state.records.shared(shard_map.record_name)
         statuses = await together(self.describe(shard.name) for shard in shard_map.shards)
-        is_fenced = any(shard.state is State.FENCED for shard in shard_map.shards)
-        stage = strong.Stage.FENCED if is_fenced else strong.Stage.PREPARING
+        logged = [status for status in statuses if status["Voters"] is not None]
+        is_strong = not any(shard.awaits_log for shard in shard_map.shards)
         return {
-            **dict.fromkeys(("WaitsFor", "Leader", "Witness", "Voters", "Joining", "WantedVoters", "LastCommit")),
+            **dict.fromkeys(("Leader", "Witness", "Voters", "Joining", "WantedVoters", "LastCommit")),
             "Name": shard_map.name,
-            "Consistency": strong.mode_of(record),
-            "Wanted": strong.wanted_mode_of(record),
-            "IsConverting": strong.is_converting(record) or shard_map.changes_consistency,
-            "Stage": stage if shard_map.changes_consistency else None,
-            "HasMajority": all(status["HasMajority"] for status in statuses) if shard_map.is_strong else None,
-            "HasFailover": all(status["HasFailover"] for status in statuses) if shard_map.is_strong else None,
+            "Consistency": strong.STRONG if is_strong else strong.EVENTUAL,
+            "Wanted": strong.STRONG,
+            "IsConverting": any(status["IsConverting"] for status in statuses),
+            "Stage": next(filter(None, (status["Stage"] for status in statuses)), None),
+            "WaitsFor": next(filter(None, (status["WaitsFor"] for status in statuses)), None),
+            "HasMajority": all(status["HasMajority"] for status in logged) if logged else None,
+            "HasFailover": all(status["HasFailover"] for status in statuses) if logged else None,
             "Awaited": [],
             "Members": [],
             "Shards": [

@@ -71,6 +71,8 @@ class Steps:
         """Finish the writes and the cluster-wide transactions that are under way, and report."""
         if self._opened.strong is not None or self._opened.mode.needs_reopening:
             raise Unavailable("it has not finished the previous conversion")
+        if self._opened.shard.has_old_batches:
+            raise Unavailable("it has a batch over several shards that has not ended")
         await asyncio.shield(self._opened.transactions.catch_up())
         await self._write(barrier_batch())
         database = self._database

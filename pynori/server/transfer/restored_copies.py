@@ -12,15 +12,11 @@ from pynori.errors import Unavailable
 from pynori.server.server import Server
 
 
-def wanted_copy_count(server: Server, name: str, asked_count: int | None, origin: Origin) -> int:
-    """Return the number of copies that was asked for, or else that of a new database, or the original's if larger.
-
-    Shards keep their number, since further copies of those that have no log would be multi-master.
-    """
+def wanted_copy_count(server: Server, asked_count: int | None, origin: Origin) -> int:
+    """Return the number of copies that was asked for, or else that of a new database, or the original's if larger."""
     cluster = server.state.topology
     original_count = origin.copy_count or len(origin.urls)
-    least_count = strong.copy_count(None, cluster) if server.state.sharded.get(name) is None else 1
-    return strong.copy_count(asked_count or max(original_count, least_count), cluster)
+    return strong.copy_count(asked_count or max(original_count, strong.copy_count(None, cluster)), cluster)
 
 
 async def add_copies(server: Server, name: str, count: int, check: Check) -> None:
@@ -31,7 +27,7 @@ async def add_copies(server: Server, name: str, count: int, check: Check) -> Non
     for group in groups:
         for _ in range(count - len(state.records.instances(group))):
             await server.databases.add_instance(group, None, None)
-    while state.records.has(name) and strong.is_converting_in_place(state.records.shared(name)):
+    while state.records.has(name) and strong.is_converting(state.records.shared(name)):
         if state.away() and (reason := strong.conversion_of(state.records.shared(name)).waits_for):
             raise Unavailable(f"it gets its copies when it is strong, and that waits: {reason}")
         check()

@@ -43,6 +43,7 @@ from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.server.transfer.restored_copies import add_copies, wanted_copy_count
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 from pynori.server.transfer.sharding.restores import ShardRestore, verify_parts
+from pynori.upgrade.cluster.shards import drop_eventual_setting
 
 
 def check_new_name(server: Server, name: str) -> None:
@@ -110,7 +111,7 @@ class Restore:
 
     async def _add_copies(self, result: dict[str, Any]) -> dict[str, Any]:
         """Add the other copies, and return the result with their number. The database stays if that fails."""
-        count = wanted_copy_count(self._server, self._name, self._order.replication_factor, self._origin)
+        count = wanted_copy_count(self._server, self._order.replication_factor, self._origin)
         self._operation.progress = {"Message": f"Making {count} copies"}
         try:
             await add_copies(self._server, self._name, count, self._operation.check_killed)
@@ -153,6 +154,7 @@ class Restore:
 
     async def _rebuild_shards(self, manifest: Restoration) -> dict[str, Any]:
         """Restore a sharded database with the shards that it had."""
+        strong.refuse_eventual_shards({"DatabaseName": self._name, **self._asked_settings({})})
         parts = await in_own_thread(partial(verify_parts, self._order, manifest.summary), self._check)
         shards = ShardRestore(self._server, self._name, parts)
         async with self._databases.restoring(self._name, self._operation):
@@ -165,8 +167,7 @@ class Restore:
             await shards.put_agreed(self._order.disable_tasks)
             self._operation.progress = {"Message": f"Restoring {len(parts)} shards"}
             await shards.fill(self._check)
-            if strong.is_wanted(manifest.record):
-                await shards.make_strong()
+            drop_eventual_setting(manifest.record)
             await self._finish(manifest.record, manifest.summary.database, manifest.origin)
         await shards.until_served()
         return manifest.result() | {"Message": f"Restored {len(parts)} shards"}

@@ -1,4 +1,4 @@
-"""Drives the two-phase commit of a batch over several strong shards.
+"""Drives the two-phase commit of a batch over several shards.
 
 1. All shards lock their parts. The others also try theirs, and store them as intents.
 2. The *home* shard, which is the coordinator's, releases its lock and writes its part with the decision.
@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import is_note_changed
@@ -21,10 +21,12 @@ from pynori_core.writer import is_note_changed
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import (
+    ClusterTransactionConcurrency,
     OutcomeNotKnown,
     Overloaded,
     PartLocked,
     PynoriError,
+    RequestIdExpired,
     ShardMoved,
     TimeoutExpired,
     UnknownOutcome,
@@ -34,9 +36,18 @@ from pynori.runtime.system.rand import Rand
 from pynori.sharding.parts import Part, Split, raise_first, split_batch
 from pynori.sharding.shards import Instance, Shards
 from pynori.sharding.strong import calls
-from pynori.sharding.strong.notes import FORMAT_VERSION, GENERATION, AgreedNotes, Commit, Decision, Intent
+from pynori.sharding.strong.conditions import Condition, holds
+from pynori.sharding.strong.notes import FORMAT_VERSION, GENERATION, AgreedNotes, Decision, Intent
 from pynori.sharding.strong.participant import Participant, is_large
 from pynori.sharding.surveys import Confirm
+
+
+class Terms(NamedTuple):
+    """What a batch's commit depends on, beside its own commands."""
+
+    is_accepted: bool = False  # The size limit of the home does not apply.
+    confirm: Confirm | None = None
+    condition: Condition | None = None
 
 
 @dataclass(slots=True)
@@ -61,6 +72,8 @@ class Coordinator:
         database: Database,
         home: Shard,
         shards: Shards,
+        notes: AgreedNotes,
+        participant: Participant,
         rand: Rand,
         start: Callable[[Coroutine[Any, Any, None]], object],
     ) -> None:
@@ -73,12 +86,10 @@ class Coordinator:
         self._shards = shards
         self._rand = rand
         self._start = start
-        self._notes = AgreedNotes(database)
-        self._home = Participant(database, self._notes, rand)
+        self._notes = notes
+        self._home = participant
 
-    async def write(
-        self, batch: Batch, split: Split, commit: Commit, deadline: float, confirm: Confirm | None = None
-    ) -> list[CommandResult]:
+    async def write(self, batch: Batch, split: Split, terms: Terms, deadline: float) -> list[CommandResult]:
         """Write all parts of a batch, or none. Raises ShardMoved if it should be tried again.
 
         The first attempt asks all shards at once, and waits for no lock. The second asks them in the order of their
@@ -86,25 +97,29 @@ class Coordinator:
         """
         own, parts = await gil.run(is_large(batch), partial(split_batch, batch, split))
         try:
-            return await self._run(self._new_attempt(split, own, parts, None), commit, confirm)
+            return await self._run(self._new_attempt(split, own, parts, None), terms)
         except PartLocked:
-            return await self._run(self._new_attempt(split, own, parts, deadline), commit, confirm)
+            return await self._run(self._new_attempt(split, own, parts, deadline), terms)
 
     def _new_attempt(self, split: Split, own: Batch, parts: Mapping[int, Part], deadline: float | None) -> _Attempt:
         id = self._rand.random_bytes(16).hex().encode()
         return _Attempt(id, self._notes.read(GENERATION, b""), split, own, parts, deadline)
 
-    async def _run(self, attempt: _Attempt, commit: Commit, confirm: Confirm | None) -> list[CommandResult]:
+    async def _run(self, attempt: _Attempt, terms: Terms) -> list[CommandResult]:
         self.running.add(attempt.id)
         try:
             try:
                 await self._lock_all(attempt)
-                if confirm is not None:
-                    await confirm(attempt.id)
+                if terms.confirm is not None:
+                    await terms.confirm(attempt.id)
                 timestamp = max([self._database.next_timestamp(), *attempt.proposals])
                 participants = [Instance.of(shard, "") for shard in attempt.asked.values()]
                 decision = Decision(FORMAT_VERSION, timestamp, participants)
-                own_results = await self._home.decide(attempt.id, attempt.own, attempt.split, decision, commit)
+                if terms.condition is None:
+                    decide = self._home.decide(attempt.id, attempt.own, attempt.split, decision, terms.is_accepted)
+                else:
+                    decide = self._decide_if(attempt, decision, terms.condition)
+                own_results = await decide
             except (UnknownOutcome, OutcomeNotKnown):
                 raise
             except PynoriError as error:
@@ -115,6 +130,27 @@ class Coordinator:
             return attempt.split.joined(own_results, await self._apply_all(attempt, timestamp))
         finally:
             self.running.discard(attempt.id)
+
+    async def _decide_if(self, attempt: _Attempt, decision: Decision, condition: Condition) -> list[CommandResult]:
+        """Have the cluster decide. Any error but an unknown outcome means that the batch is aborted."""
+        conditions = self._home.conditions
+        async with conditions.turn:
+            conditional = await conditions.store(attempt.id, attempt.own, decision, condition)
+            try:
+                verdict = await conditions.ask(attempt.id, conditional)
+                if verdict is not None and holds(verdict):
+                    condition.raft_index = verdict["index"]
+                    return await self._home.decide(
+                        attempt.id, attempt.own, attempt.split, decision, is_accepted=True, has_condition=True
+                    )
+                await conditions.end(attempt.id, conditional, is_committed=False)
+            except PynoriError as error:  # The resolver ends it.
+                raise OutcomeNotKnown(f"the batch may or may not be stored: {error}") from error
+        if verdict is None:
+            raise ShardMoved("another batch with compare-exchange values has come first")
+        if verdict["is_void"]:
+            raise RequestIdExpired("the raft-request-id of this transaction has been used or given up")
+        raise ClusterTransactionConcurrency(verdict["message"], verdict["violations"])
 
     async def _lock_all(self, attempt: _Attempt) -> None:
         numbers = sorted({*attempt.parts, self._home_number})

@@ -1,4 +1,4 @@
-"""The fence behind which a strong group's documents stop changing, so that a resharding can replace the group.
+"""The fence behind which a group's documents stop changing, so that a resharding can replace the group.
 
 It is a closure that covers all documents, named by the group and the raft index at which the cluster has asked for it.
 It is lifted only when the cluster's state shows that no switch can rest on it any more.
@@ -27,6 +27,12 @@ def fence_name(group_id: str, raft_index: int) -> bytes:
     return b"%b%b/%d" % (FENCE, group_id.encode(), raft_index)
 
 
+def has_later_fence(notes: AgreedNotes, group_id: str, raft_index: int) -> bool:
+    """Return whether a group was fenced after a raft index. A node that has restarted may not know that yet."""
+    names = notes.names(LOCKS, b"%b%b/" % (FENCE, group_id.encode()))
+    return any(int(name.rpartition(b"/")[2]) > raft_index for name in names)
+
+
 def is_given_up(name: bytes, record: Mapping[str, Any]) -> bool:
     """Return whether a lock is a fence after which the group has served again, or is left over from other times.
 
@@ -42,7 +48,7 @@ def is_given_up(name: bytes, record: Mapping[str, Any]) -> bool:
 
 
 class FenceLifter:
-    """Every member of a strong database has one, since a cancelled division makes a fenced group unsharded again."""
+    """Every instance of a shard has one. So has a member of any strong database, whose division may be cancelled."""
 
     def __init__(self, database: Database, record: Mapping[str, Any], tasks: Tasks) -> None:
         self._notes = AgreedNotes(database)
@@ -54,6 +60,9 @@ class FenceLifter:
     def follow(self, record: Mapping[str, Any]) -> None:
         self._record = record
         self._clear_position = None
+        self.look()
+
+    def look(self) -> None:
         with suppress(PynoriError):  # A database reports its own failure.
             self._look()
 
@@ -71,7 +80,7 @@ class FenceLifter:
 
     async def _lift(self, names: list[bytes]) -> None:
         try:
-            with suppress(PynoriError):  # The next `note_position` repeats it.
+            with suppress(PynoriError):  # The next look repeats it.
                 for name in names:
                     await self._notes.write(LOCKS, name, b"")
         finally:

@@ -1,4 +1,4 @@
-"""A member of a strong shard. Any member may serve any request, so there is no failover to arrange."""
+"""An instance of a shard: its only copy, or a member that may serve any request, so there is no failover to arrange."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ from pynori.sharding.cuts import Pause
 from pynori.sharding.instance import LOOK_S, Replaced, ShardInstance
 from pynori.sharding.parts import Split
 from pynori.sharding.shards import Shards
-from pynori.sharding.strong.coordinator import Coordinator
-from pynori.sharding.strong.fences import FENCE_BODY, fence_name
-from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Commit, Intent, cut_name
+from pynori.sharding.strong.conditions import Condition, Conditions
+from pynori.sharding.strong.coordinator import Coordinator, Terms
+from pynori.sharding.strong.fences import FENCE_BODY, fence_name, has_later_fence
+from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Intent, cut_name
 from pynori.sharding.strong.participant import Participant
 from pynori.sharding.strong.resolver import Resolver
 from pynori.sharding.surveys import Confirm, PendingBatch
@@ -39,41 +40,43 @@ _CUT_BODY: Final = encode_lock(is_closure=True)
 class StrongShard(ShardInstance):
     """Belongs to its event loop."""
 
-    is_strong = True
-
     def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         super().__init__(database, shard, shards, rand, copy_guard)
         self.notes = AgreedNotes(database)
         self._tasks = Tasks()
         self._since = 0  # the raft index of the shard's state
-        self._participant = Participant(database, self.notes, rand)
-        self._coordinator = Coordinator(database, shard, shards, rand, partial(self._tasks.start, "abort a batch"))
-        self._resolver = Resolver(database, shards, self._participant, self._coordinator, self._tasks)
+        self._participant = Participant(
+            database, self.notes, Conditions(database, self.notes, self._own, shards.network), rand
+        )
+        start = partial(self._tasks.start, "abort a batch")
+        self._coordinator = Coordinator(database, shard, shards, self.notes, self._participant, rand, start)
+        self._resolver = Resolver(database, shards, self.notes, self._participant, self._coordinator, self._tasks)
 
     # ---- the state of the group
 
     def follow(self, shard: Shard, since: int) -> None:
         super().follow(shard, since)
         self._since = since
+        self.notes.follow(shard.has_log)
         self._is_fenced = shard.state is State.FENCED
+        if not (self._is_fenced or shard.has_log):  # With a log, the record is published before the fence.
+            with suppress(PynoriError):  # A database reports its own failure.
+                self._is_fenced = has_later_fence(self.notes, shard.group_id, since)
 
     @property
     def intent_count(self) -> int:
         return len(self.notes.lock_names())
 
-    def admit_as_preferred(self) -> None:
-        """Any member may serve."""
-
-    async def agree_on_fence(self, publish_record: Callable[[int], Awaitable[None]]) -> int | None:
+    async def agree_on_fence(self, prepare: Callable[[int], Awaitable[None]]) -> int | None:
         """Raise the fence that the cluster asks for, and return its raft index once no batch needs this group.
 
-        The record is published first, so that a member which passes a barrier knows that it must not serve.
+        `prepare` gets that index before the documents stop changing.
         """
         since = self._since
         if not self._is_fenced or self.shard.members[0] != self._own.node:
             return None
         if not self.notes.read(LOCKS, fence_name(self.shard.group_id, since)):
-            await publish_record(since)
+            await prepare(since)
             await self.notes.write(LOCKS, fence_name(self.shard.group_id, since), FENCE_BODY)
         await self._resolver.erase_delivered()
         return None if self.notes.lock_names() or self.notes.names(DECISIONS) else since
@@ -120,8 +123,10 @@ class StrongShard(ShardInstance):
     # ---- writes
 
     def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
-        """Only the writer knows whether a batch meets a lock, after which it has to be submitted again."""
-        return self._is_closed and stays_within(batch, None)
+        """A batch that may meet a lock has to be kept, so that it can be submitted again. Only the writer can tell."""
+        if self._is_closed:
+            return stays_within(batch, None)
+        return not self.notes.may_have_locks() and self._can_go_to_writer(batch, is_accepted)
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """A batch of this shard goes to the writer at once, and so keeps its place unless it meets a lock."""
@@ -130,7 +135,7 @@ class StrongShard(ShardInstance):
             return super().submit(batch, is_accepted, skips_validation)
         admission = self._database.admission
         if skips_validation or is_accepted or admission.has_schemas:
-            first_attempt = self._commit(is_accepted, copy_batch(batch), 0)
+            first_attempt = self._database.submit_here(copy_batch(batch), is_accepted)
         else:  # The writer refuses it if a commit that this member lacks brings a schema.
             first_attempt = admission.enqueue(copy_batch(batch), is_accepted, skips_validation=False)
         return self._run_uninterrupted(self._write_if_locked(first_attempt, batch, is_accepted))
@@ -154,14 +159,17 @@ class StrongShard(ShardInstance):
                 raise
         return await self._write(batch, is_accepted, skips_validation=True)
 
-    def submit_with(self, batch: Batch, commit: Commit, confirm: Confirm | None) -> asyncio.Future[list[CommandResult]]:
-        """Write a validated batch, of which `commit` gives this shard's part to the writer and so decides the whole."""
-        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, commit, confirm)))
+    def submit_if(
+        self, batch: Batch, condition: Condition, confirm: Confirm | None
+    ) -> asyncio.Future[list[CommandResult]]:
+        """Write a validated batch if the cluster changes its compare-exchange values."""
+        terms = Terms(confirm=confirm, condition=condition)
+        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, terms)))
 
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
-        commit = partial(self._commit, is_accepted)
         if stays_within(batch, None) or not self._is_sharded:
-            return await self._commit_past_locks(batch, commit)
+            await self.wait_for_locks(batch, is_accepted)
+            return await self._commit_past_locks(batch, is_accepted)
         if self._is_closed:
             self._refuse_if_leaving()
         split = self._split(batch)
@@ -173,16 +181,16 @@ class StrongShard(ShardInstance):
         if not self._can_be_home:
             return await self._hand_on(batch, split)
         await self.wait_for_locks(batch, is_accepted)
-        return await self._write_as_home(batch, split, commit, None)
+        return await self._write_as_home(batch, split, Terms(is_accepted))
 
     async def _route_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
         await self.wait_for_locks(batch, False)
-        return await self._route_with(batch, partial(self._commit, False), confirm)
+        return await self._route_with(batch, Terms(confirm=confirm))
 
-    async def _route_with(self, batch: Batch, commit: Commit, confirm: Confirm | None) -> list[CommandResult]:
+    async def _route_with(self, batch: Batch, terms: Terms) -> list[CommandResult]:
         if not self._can_be_home:
             raise Replaced
-        return await self._write_as_home(batch, self._split(batch), commit, confirm)
+        return await self._write_as_home(batch, self._split(batch), terms)
 
     def _split(self, batch: Batch) -> Split:
         return Split(batch, self.shards.map, self.shard.group_id if self._can_be_home else "", self._rand)
@@ -191,32 +199,30 @@ class StrongShard(ShardInstance):
     def _can_be_home(self) -> bool:
         return self._is_sharded and self.shard.state is not State.RETIRED and not self.is_leaving
 
-    async def _write_as_home(
-        self, batch: Batch, split: Split, commit: Commit, confirm: Confirm | None
-    ) -> list[CommandResult]:
+    async def _write_as_home(self, batch: Batch, split: Split, terms: Terms) -> list[CommandResult]:
         self.admit()
-        if not split.foreign and confirm is None:
-            return await self._commit_past_locks(batch, commit)
+        if not split.foreign and terms.confirm is None and terms.condition is None:
+            return await self._commit_past_locks(batch, terms.is_accepted)
         if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
             await self.notes.catch_up()
             raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
-        return await self._coordinator.write(batch, split, commit, self._lock_deadline(), confirm)
+        return await self._coordinator.write(batch, split, terms, self._lock_deadline())
 
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         await self.wait_for_locks(batch, is_accepted)
         self.admit()
-        return await self._commit_past_locks(batch, partial(self._commit, is_accepted))
+        return await self._commit_past_locks(batch, is_accepted)
 
-    def _commit(self, is_accepted: bool, batch: Batch, timestamp: int) -> Awaitable[list[CommandResult]]:
-        return self._database.submit_here(batch, is_accepted, timestamp)
-
-    def _commit_past_locks(self, batch: Batch, commit: Commit) -> Awaitable[list[CommandResult]]:
-        return self.notes.past_locks(lambda: commit(copy_batch(batch), 0), self._lock_deadline())
+    def _commit_past_locks(self, batch: Batch, is_accepted: bool) -> Awaitable[list[CommandResult]]:
+        submit = self._database.submit_here
+        return self.notes.past_locks(lambda: submit(copy_batch(batch), is_accepted), self._lock_deadline())
 
     # ---- reads
 
     def pending_batches(self) -> list[PendingBatch]:
         notes = self.notes
+        if not notes.may_have_locks():
+            return []
         deadline = self._lock_deadline()
         return [
             PendingBatch(name, partial(notes.read_changes, name), partial(notes.wait_for_release, name, deadline))
@@ -225,6 +231,8 @@ class StrongShard(ShardInstance):
 
     async def wait_for_batches(self, ids: Iterable[str] | None) -> None:
         """Return when the batches have ended that now lock one of some documents, or with None any."""
+        if not self.notes.may_have_locks():
+            return
         deadline = self._lock_deadline()
         keys = None if ids is None else [key_of(id) for id in ids if 0 < len(id.encode()) <= limits.ID_SIZE_BYTES_MAX]
         for name in self.notes.lock_names(keys):

@@ -1,4 +1,4 @@
-"""The agreed notes of a strong shard, as one member reads and writes them. PROTOCOL.md has their formats.
+"""The agreed notes of a shard, as one instance reads and writes them. PROTOCOL.md has their formats.
 
 The writer enforces the locks (`writer/shard_locks.pyx`). This module only waits for them.
 """
@@ -20,6 +20,7 @@ from pynori.documents.locks import ChangedKeys
 from pynori.errors import Corrupt, DatabaseClosed, Overloaded, PartLocked, ShardMoved, ShardUnavailable, with_our_errors
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
+from pynori.strong.host import SequenceEnded
 
 FORMAT_VERSION: Final = 1
 # The ids of the notes. Those of a transaction have its id as their name.
@@ -27,13 +28,14 @@ LOCKS: Final = SHARD_LOCKS
 INTENTS: Final = "agreed/intents"
 DECISIONS: Final = "agreed/decisions"
 GENERATION: Final = "agreed/generation"
+CONDITIONS: Final = "agreed/conditions"
+SLOT: Final = b""  # the name of the note among them that has the id of the only one
 # The names of closures begin with one of these.
 FENCE: Final = b"fence/"
 CUT: Final = b"cut/"
 _CATCH_UP_S: Final = 0.1  # after which a member that waits for a lock asks whether it has missed a commit
 
 Result = TypeVar("Result")
-Commit = Callable[[Batch, int], Awaitable[list[CommandResult]]]  # gives a batch and its timestamp to the writer
 
 
 class Intent(msgspec.Struct, array_like=True, frozen=True):
@@ -53,7 +55,17 @@ class Decision(msgspec.Struct, array_like=True, frozen=True):
     participants: list[Instance]
 
 
-Note = TypeVar("Note", Intent, Decision)
+class Conditional(msgspec.Struct, array_like=True, frozen=True):
+    """A transaction that has all its locks, and is committed if the cluster changes its compare-exchange values."""
+
+    version: int
+    part: Part  # of the home
+    decision: Decision
+    condition: bytes
+    after: int  # the raft index of the cluster's previous decision for this home
+
+
+Note = TypeVar("Note", Intent, Decision, Conditional)
 
 
 def is_closure(lock_name: bytes) -> bool:
@@ -85,12 +97,41 @@ class AgreedNotes:
     def __init__(self, database: Database) -> None:
         self._database = database
         self._overdue: set[bytes] = set()  # the locks for which somebody has waited in vain
+        self._has_log = True
+        self._taking_count = 0  # of the locks that are on their way to the writer
+        self._is_unlocked = False  # known only without a log, when every lock is taken through this object
+
+    def follow(self, has_log: bool) -> None:
+        self._has_log = has_log
+        self._is_unlocked = False
 
     async def catch_up(self) -> None:
-        """Return when this member has every commit that was agreed before the call."""
+        """Return when this instance has every commit that was agreed before the call."""
         if (read_barrier := self._database.read_barrier) is None:
-            raise DatabaseClosed(f"the database '{self._database.name}' is closed")
-        await read_barrier()
+            if self._has_log:
+                raise DatabaseClosed(f"the database '{self._database.name}' is closed")
+            return
+        try:
+            await read_barrier()
+        except SequenceEnded as error:
+            raise ShardMoved(f"'{self._database.name}' is giving up its log") from error
+
+    def may_have_locks(self) -> bool:
+        """Return False only if the writer meets no lock before a batch that it gets now. This is usually quick."""
+        if not (self._is_unlocked or self._has_log or self._taking_count or self._database.may_become_strong):
+            self._is_unlocked = not self.names(LOCKS)
+        return not self._is_unlocked
+
+    def take_lock(self, taking: Batch) -> asyncio.Future[list[CommandResult]]:
+        """Give the writer a batch that stores a lock."""
+        taken = self._database.submit_here(taking)
+        self._is_unlocked = False
+        self._taking_count += 1
+        taken.add_done_callback(self._end_taking)
+        return taken
+
+    def _end_taking(self, taken: object) -> None:
+        self._taking_count -= 1
 
     @with_our_errors
     def read(self, id: str, name: bytes) -> bytes:
@@ -132,7 +173,7 @@ class AgreedNotes:
     async def write(self, id: str, name: bytes, body: bytes) -> None:
         batch = Batch()
         write_agreed_note(batch, id, name, body)
-        await self._database.submit_here(batch)
+        await (self.take_lock(batch) if id == LOCKS and body else self._database.submit_here(batch))
 
     async def wait_for_release(self, lock_name: bytes, deadline: float | None) -> None:
         """Return when a lock is gone. Raises ShardUnavailable at the deadline, a time of the event loop.

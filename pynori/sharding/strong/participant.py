@@ -28,15 +28,16 @@ from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
 from pynori.sharding.inherited_receipts import find_here
 from pynori.sharding.parts import Part, Split, records_of
+from pynori.sharding.strong.conditions import Conditions, add_erasure
 from pynori.sharding.strong.extension_checks import confirm_extensions
 from pynori.sharding.strong.kept_results import add_guides, part_receipt_name, part_results_in
 from pynori.sharding.strong.notes import (
+    CONDITIONS,
     DECISIONS,
     GENERATION,
     INTENTS,
     LOCKS,
     AgreedNotes,
-    Commit,
     Decision,
     Intent,
     erasure_of,
@@ -46,7 +47,8 @@ from pynori.sharding.strong.notes import (
 class Participant:
     """Belongs to the database's event loop."""
 
-    def __init__(self, database: Database, notes: AgreedNotes, rand: Rand) -> None:
+    def __init__(self, database: Database, notes: AgreedNotes, conditions: Conditions, rand: Rand) -> None:
+        self.conditions = conditions
         self._database = database
         self._notes = notes
         self._rand = rand
@@ -58,16 +60,19 @@ class Participant:
         part = await gil.run(is_large(own), partial(Part.of_documents, own))
         taking = await gil.run(is_large(own), partial(_taking_of, id, intent, own, _further_keys(part)))
         expect_agreed_note(taking, GENERATION, b"", generation)
-        await self._notes.past_locks(lambda: self._database.submit_here(copy_batch(taking)), deadline)
+        await self._notes.past_locks(lambda: self._notes.take_lock(copy_batch(taking)), deadline)
 
     async def decide(
-        self, id: bytes, own: Batch, split: Split, decision: Decision, commit: Commit
+        self, id: bytes, own: Batch, split: Split, decision: Decision, is_accepted: bool, has_condition: bool = False
     ) -> list[CommandResult]:
         """Write the home's part with the decision, if its lock is still there. Its intent is erased later."""
-        batch = _release_with(id, copy_batch(own), DECISIONS, msgspec.msgpack.encode(decision))
+        part = copy_batch(own)
+        if has_condition:
+            add_erasure(part, id)
+        batch = _release_with(id, part, DECISIONS, msgspec.msgpack.encode(decision))
         if not is_large(own):
             add_guides(batch, own, split, id, decision.timestamp)
-        results = await commit(batch, decision.timestamp)
+        results = await self._database.submit_here(batch, is_accepted, decision.timestamp)
         return results[1 : 1 + len(own)]
 
     async def settle(self, id: bytes) -> int:
@@ -76,7 +81,8 @@ class Participant:
         One that is not known to have begun here may have its `begin` on the way, which a new generation refuses.
         """
         if not self._notes.read(DECISIONS, id):
-            batch = erasure_of(id, LOCKS, INTENTS)
+            await self.conditions.finish(id)
+            batch = _abort_of(id)
             if not self._notes.names(LOCKS, id):
                 write_agreed_note(batch, GENERATION, b"", self._rand.random_bytes(16))
             await self._database.submit_here(batch)
@@ -93,7 +99,7 @@ class Participant:
         taking = await gil.run(part.is_large, partial(_taking_of, id, intent, batch, _further_keys(part)))
 
         async def take_and_try() -> None:
-            taken = self._database.submit_here(copy_batch(taking))
+            taken = self._notes.take_lock(copy_batch(taking))
             try:
                 await try_batch(self._database, copy_batch(batch), released_lock=id)
             finally:
@@ -129,8 +135,16 @@ class Participant:
         return part_results_in(find_here(self._database, part_receipt_name(self._database.name, id)))
 
     async def drop(self, id: bytes) -> None:
-        """Erase the lock and the intent of a transaction that can never commit."""
-        await self._database.submit_here(erasure_of(id, LOCKS, INTENTS))
+        """Erase the lock and the intent of a transaction. In its home, that aborts it unless it is decided."""
+        await self.conditions.finish(id)
+        await self._database.submit_here(_abort_of(id))
+
+
+def _abort_of(id: bytes) -> Batch:
+    """Return the batch that erases a lock and its intent. It fails while only the cluster may decide."""
+    batch = erasure_of(id, LOCKS, INTENTS)
+    expect_agreed_note(batch, CONDITIONS, id, b"")
+    return batch
 
 
 def is_large(batch: Batch) -> bool:

@@ -45,14 +45,20 @@ class Resolver:
     """Belongs to the database's event loop."""
 
     def __init__(
-        self, database: Database, shards: Shards, participant: Participant, coordinator: Coordinator, tasks: Tasks
+        self,
+        database: Database,
+        shards: Shards,
+        notes: AgreedNotes,
+        participant: Participant,
+        coordinator: Coordinator,
+        tasks: Tasks,
     ) -> None:
         self._database = database
         self._shards = shards
         self._participant = participant
         self._coordinator = coordinator
         self._tasks = tasks
-        self._notes = AgreedNotes(database)
+        self._notes = notes
         self._loop = asyncio.get_running_loop()
         self._seen_at: dict[_NoteKey, float] = {}
         self._failures: dict[_NoteKey, str] = {}

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from pynori_core import base
-from pynori_core.documents import DocumentStore
+from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.index import IndexStore
 from pynori_core.lsm import Stores
 from pynori_core.storage import OVERWRITTEN_MARKER, Env, UnlockedHandle
@@ -21,6 +21,7 @@ from pynori_core.storage import OVERWRITTEN_MARKER, Env, UnlockedHandle
 from pynori.cli.keys import given_key, key_of
 from pynori.cluster.consensus.store import Tables, read_tables
 from pynori.cluster.model import records
+from pynori.cluster.model.sharding import SEPARATOR, Shard, is_shard
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of
 from pynori.errors import Corrupt, InvalidArgument, StorageFailed, WrongKey
@@ -34,7 +35,7 @@ from pynori.runtime.reporting.sizes import format_size
 from pynori.security.key_ring import KEYS, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.process.data_directory import SHARDS, SYSTEM
-from pynori.upgrade import indexes, keyvalue
+from pynori.upgrade import indexes, keyvalue, sharding
 from pynori.upgrade.cli.plan import Plan, PlannedStep
 from pynori.upgrade.cli.reading import KeptChanging, is_in_use, read_unlocked
 from pynori.upgrade.documents import DATABASE_STEPS
@@ -42,7 +43,7 @@ from pynori.upgrade.server.advice import advice_for_earlier_release, tasks_that_
 from pynori.upgrade.server.directory_format import FORMAT, FORMAT_FILE, read_format
 from pynori.upgrade.server.folder_names import DatabaseFolders
 from pynori.upgrade.server.steps import DIRECTORY_STEPS, FOLDER_STEPS
-from pynori.upgrade.steps import Step, Subject, pending_steps
+from pynori.upgrade.steps import Step, Subject, Work, pending_steps
 
 Result = TypeVar("Result")
 
@@ -128,6 +129,11 @@ def _survey_cluster_state(plan: Plan, is_of_earlier_release: bool) -> None:
     here = [record for record in tables["records"].values() if node_tag in records.instances(record)]
     folders = DatabaseFolders(plan.path / "Databases", [record["DatabaseName"] for record in here])
     plan.steps += _planned(FOLDER_STEPS, folders, plan.path)
+    plan.steps += [
+        PlannedStep(sharding.STEP, plan.path, Work(f"make the copies of {shard.title} agree, and give them a log"))
+        for shard in map(Shard.of, filter(is_shard, here))
+        if shard.is_current and shard.awaits_log
+    ]
     plan.problems += tasks_that_would_stop(tables)
     if is_of_earlier_release:
         plan.advice += advice_for_earlier_release(tables)
@@ -150,7 +156,9 @@ def _survey_embedded_folder(plan: Plan) -> None:
 def _survey_database(plan: Plan, folder: Path, index_directory: Path) -> None:
     def read(handle: UnlockedHandle, key: Key | None) -> tuple[list[PlannedStep], int]:
         with closing(DocumentStore.open(handle, NODE_TAG, read_only=True, key=key, upgrade=False)) as store:
-            return _planned(DATABASE_STEPS, store, folder), store.conflict_counts()[0]
+            return _planned(DATABASE_STEPS, store, folder) + _old_batches(plan, store, folder), store.conflict_counts()[
+                0
+            ]
 
     if (found := _read(plan, folder, read)) is None:
         return
@@ -163,6 +171,16 @@ def _survey_database(plan: Plan, folder: Path, index_directory: Path) -> None:
         )
     for index_folder in IndexFolders(index_directory, "").entries():
         _survey_index(plan, index_folder)
+
+
+def _old_batches(plan: Plan, store: DocumentStore, folder: Path) -> list[PlannedStep]:
+    """Return the step for the unfinished batches of a shard, which its server ends together with the other nodes."""
+    if not plan.is_data_directory or SEPARATOR not in folder.name:
+        return []
+    with DocumentSnapshot(store) as snapshot:
+        count = sharding.count_notes(snapshot)
+    work = Work(f"end the unfinished batches over several shards ({count:,})")
+    return [PlannedStep(sharding.STEP, folder, work)] if count else []
 
 
 def _survey_index(plan: Plan, folder: Path) -> None:

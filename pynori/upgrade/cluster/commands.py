@@ -17,7 +17,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS
 from pynori.letters import to_lower
-from pynori.upgrade.cluster import consistency, levels
+from pynori.upgrade.cluster import consistency, levels, shards
 
 
 def stored_commands(protocol: int) -> Commands:
@@ -103,7 +103,7 @@ def _begin_resharding(view: View, fields: Fields, index: int) -> list[int]:
         if levels.level_of(view) >= levels.OF_0_4:
             consistency.refuse_converting(view.record(fields["database"]))
         sharding.convert(view, view.record(fields["database"]), corrections, index)
-    numbers = sharding.begin(view, fields, index)
+    numbers = shards.begin_resharding(view, fields, index)
     if is_conversion and corrections:
         levels.note_level(view, levels.OF_0_4)
     return numbers
@@ -152,6 +152,7 @@ _OWN_COMMANDS: Final = (
     Command("sharding.begin", 1, _begin_resharding),
     Command("shards.upgrade", 1, _allow_namespaces),
     *consistency.COMMANDS,
+    *shards.COMMANDS,
 )
 
 _UNNUMBERED: Final[Commands] = {

@@ -13,6 +13,7 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import is_shard
 from pynori.errors import RaftConcurrency
 
 
@@ -36,7 +37,9 @@ def _apply_decision(view: View, fields: Fields, index: int) -> None:
 
 
 def _set_stage(view: View, fields: Fields, index: int) -> None:
-    conversions.set_stage_towards(view, fields, index, _was_wanted(view, fields))
+    record = view.record(fields["name"])
+    was_wanted = strong.is_strong(record) if is_shard(record) else _was_wanted(view, fields)  # A shard was replaced.
+    conversions.set_stage_towards(view, fields, index, was_wanted)
 
 
 def _make_strong(view: View, fields: Fields, index: int) -> None:

@@ -125,7 +125,18 @@ def test_a_spared_document_keeps_its_unique_value(db):
         batch.commit()
 
 
-@pytest.mark.parametrize("connect", ["cluster", "sharded"], indirect=True)
+@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
+def test_a_cluster_wide_delete_in_a_strong_database_spares_a_moved_document(db):
+    with pynori.open(db.backend.location, cluster_wide=True) as wide:
+        batch = wide.batch()
+        wide.collection("Old").delete("o/1", batch=batch)
+        new = wide.collection("New")
+        new.put({}, id="o/1")
+        batch.commit()
+        assert new.delete("o/1")
+
+
+@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
 def test_a_cluster_wide_delete_of_a_moved_document_is_refused(db):
     with pynori.open(db.backend.location, cluster_wide=True) as wide:
         batch = wide.batch()

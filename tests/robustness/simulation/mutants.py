@@ -208,26 +208,12 @@ GUARDS = {
 # These are looked for in the runs of a sharded database.
 SHARDING = {
     "an intent is not stored": one(
-        "pynori.sharding.eventual.intents", "            await self._database.submit_here(note)\n", "            pass\n"
+        "pynori.sharding.strong.participant",
+        "    write_agreed_note(taking, INTENTS, id, msgspec.msgpack.encode(intent))\n",
+        "",
     ),
-    "an intent in doubt is dropped": one("pynori.sharding.eventual.decisions", "[failure, *states]", "states"),
-    "a part has no standby": one(
-        "pynori.sharding.eventual.commit", "await self._copy_parts(attempt, own, timestamp)", "pass"
-    ),
-    "a write does not wait for locks": one(
-        "pynori.sharding.instance", "        if self._locks:\n", "        if False:\n"
-    ),
-    "the only copy of a shard lifts its fence": one(
-        "pynori.sharding.eventual.instance",
-        "if not (shard.has_one_copy or self.shards.map.becomes_strong):",
-        "if True:",
-        missed="few runs cut off such a node; test_sharding.py finds it",
-    ),
-    "the only copy of a shard fails over in a move": one(
-        "pynori.sharding.eventual.succession",
-        "return self._has_one_copy or self",
-        "return self",
-        missed="few runs cut off such a node; test_sharding.py finds it",
+    "the writer of an only copy ignores locks": one(
+        "pynori.server.parts.sharding.instance", "enforce_locks(True)", "enforce_locks(False)"
     ),
 }
 # These are found by `strong_world.py`.

@@ -6,7 +6,7 @@ Each run arms a part of the faults and of the rarer acts only: many at once hide
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 FAULTS = (
@@ -53,7 +53,6 @@ class Plan:
     shard_count: int = 0  # at the beginning of a run of `sharded_world.py`; 0: it has yet to be converted
     imbalance: str = ""  # what the balancer finds there: "nodes" (all shards on the same ones) or "size"
     isolates: bool = False  # the first node that loses a shard to another is cut off for long
-    loses_node: bool = False  # a node dies for good during some commits, and an operator removes it
     is_strong: bool = False  # at the beginning of a run of `strong_world.py`
 
     @classmethod
@@ -122,19 +121,18 @@ class Plan:
     def draw_sharded(cls, chance: random.Random) -> Plan:
         """Draw a run in which clients make transfers between shards, and an operator reshards."""
         machines = chance.choice((3, 3, 4))
-        factor = chance.choice((1, 1, 2))
         armed = (chance.choice(("kill", "power", "partition")),)
         armed += tuple(kind for kind in FAULTS if kind not in ("old copy", "wrong clock") and chance.random() < 0.2)
         has_faults = chance.random() < 0.8
         imbalance = chance.choice(("", "", "nodes", "size"))
         weights = {"patch transfer": 4.0, "put transfer": 3.0, "cluster transfer": 1.0}
         weights["reshard"] = 0.15 if imbalance else 0.7  # the balancer waits for a database that is at rest
-        plan = cls(
+        return cls(
             machines=machines,
             nodes=machines,
             nodes_min=machines,
-            factor=factor,
-            rule="none" if factor == 1 else "latest",
+            factor=1,
+            rule="none",
             is_dynamic=False,
             armed=armed if has_faults else (),
             weights=weights,
@@ -147,9 +145,6 @@ class Plan:
             imbalance=imbalance,
             isolates=has_faults and chance.random() < 0.3,
         )
-        if factor > 1 and chance.random() < 0.4:  # what it checks is promised only while nothing else fails
-            return replace(plan, armed=(), isolates=False, loses_node=True)
-        return plan
 
     @classmethod
     def draw_strong(cls, chance: random.Random, commands: dict[str, float]) -> Plan:

@@ -1,4 +1,4 @@
-"""Simulates a sharded database that is resharded under faults: `ci/soak resharding [MINUTES] [--seed N]`.
+"""Simulates shards with one copy that are resharded under faults: `ci/soak resharding [MINUTES] [--seed N]`.
 
 The nodes and the faults are those of world.py, and the clients are in transfers.py. Further faults are aimed at fences
 and commits, which last only milliseconds. In the end each transfer must be whole, and nothing of a batch or of an old
@@ -7,49 +7,41 @@ shard may be left. A run without faults must not have had a failed request.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import random
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 from pynori import limits
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.sharding import SHARD, ShardMap, State
-from pynori.documents.kinds import Kind
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.sharding.balancing import SPLIT_SIZE
-from pynori.sharding.eventual import commit
-from pynori.sharding.eventual.instance import FENCE_S_MAX
-from pynori.sharding.eventual.intents import Intents
-from pynori.sharding.eventual.standby import Copies
 from pynori.sharding.resharding import Resharding
+from pynori.sharding.strong import notes
+from pynori.sharding.strong.coordinator import Coordinator
 from tests.robustness.simulation import judge, soak, world
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.plan import Plan
+from tests.robustness.simulation.requests import simulated_logs
 from tests.robustness.simulation.transfers import Transfers
 from tests.robustness.simulation.watch import Broken
 from tests.robustness.simulation.world import DB, QUIET_S, SETUP_S, Result, World
-from tests.sharding.databases import EVENTUAL
 
 AIMED_SHARE = 0.3  # of the fences, switches, moves and bursts, during which a fault begins
 FENCE_S = 0.04  # about as long as an undisturbed fence lasts
 PROPOSAL_S = 0.005  # and as long as the cluster takes to agree on a command
 COMMIT_S = 0.015  # or a batch over several shards from its request to its response
 CRASHED_DECISIONS_SHARE = 0.03
-LOSS_DECISIONS_MAX = 10  # a node is lost after one of the first so many decisions
-APPLY_S = 0.002  # about as long as it takes to apply and replicate the parts
-REMOVAL_S = (0.5, 3.0, 8.0)  # from the loss of a node to its removal
 BURSTS_PER_S = 1.5
 BURST_ACTS = 8
-ISOLATION_S = FENCE_S_MAX + 2  # at least, so that the isolated node is left to itself with its fence
+ISOLATION_S = 12.0  # at least, so that the isolated node is left to itself with its fence
 ISOLATED_ACTS_PER_S = 8.0  # while a run goes on only for its isolation
 
 
@@ -63,9 +55,6 @@ class ShardedWorld(World):
         self._seen_map: dict[str, ShardMap | None] = {}  # by node
         self._is_working = False  # the database has been set up
         self._isolated_until = 0.0  # a run has at most one isolation
-        self._decisions_until_loss = random.Random(seed).randint(1, LOSS_DECISIONS_MAX)
-        self._lost: Node | None = None  # a run loses at most one node
-        self._removal: asyncio.Task[None] | None = None
         self._events: set[tuple[str, Any]] = set()  # that have been counted
 
     def machine(self, name: str, chance: random.Random, observe: Callable[[Node], None]) -> Node:
@@ -115,44 +104,21 @@ class ShardedWorld(World):
 
     def _decided(self, tag: str) -> None:
         """Sometimes crash a coordinator between its decision and the moment at which the others hear of it."""
-        if self.plan.loses_node and self._is_working:
-            self._decisions_until_loss -= 1
-            if not self._decisions_until_loss:
-                self.time.after(self._chance.random() * APPLY_S, self._lose_node)
         may_crash = self._is_working and {"kill", "power"} & set(self.plan.armed)
         if may_crash and self._chance.random() < CRASHED_DECISIONS_SHARE:
             for node in self.nodes:
                 if node.tag == tag:
                     self.time.after(0.0, partial(self.faults.crash_now, node))
 
-    def _lose_node(self) -> None:
-        if self.is_quiet:
-            return
-        self._lost = node = self._chance.choice(self.nodes)
-        tag = node.tag
-        self.nodes.remove(node)
-        node.crash(lost_power=False)
-        self.clients.work.counts["lost node"] += 1
-        self.time.after(self._chance.choice(REMOVAL_S), partial(self._remove, tag))
-
-    def _remove(self, tag: str) -> None:
-        """Remove a node from the cluster, and try again until that has happened."""
-        node = self.nodes[0]
-        assert node.server is not None
-        if tag in topology.nodes(node.server.state.topology):
-            with self.clients.outside.running():
-                self._removal = self.clients.outside.create_task(self.transfers.remove_node(node, tag))
-            self.time.after(REMOVAL_S[-1], partial(self._remove, tag))
-
     # ---- the run
 
     def run(self) -> Result:
         plain_command = Resharding._command
         plain_retire = database_topology.retire
-        plain_apply_all = commit.Coordinator._apply_all
+        plain_apply_all = Coordinator._apply_all
 
-        def apply_all(coordinator: commit.Coordinator, *arguments: Any) -> Awaitable[Any]:
-            self._decided(coordinator._own.node)
+        def apply_all(coordinator: Coordinator, *arguments: Any) -> Awaitable[Any]:
+            self._decided(coordinator.own.node)
             return plain_apply_all(coordinator, *arguments)
 
         def command(resharding: Resharding, name: str, **fields: Any) -> Awaitable[int]:
@@ -169,16 +135,13 @@ class ShardedWorld(World):
         with (
             mock.patch.object(Resharding, "_command", command),
             mock.patch.object(database_topology, "retire", retire),
-            mock.patch.object(commit.Coordinator, "_apply_all", apply_all),
+            mock.patch.object(Coordinator, "_apply_all", apply_all),
         ):
-            result = super().run()
-        if self._lost is not None:
-            self._lost.close()
-        return result
+            return super().run()
 
     async def _create(self, server: Server) -> None:
         plan = self.plan
-        record = plan.record(DB) | {"Settings": EVENTUAL | ({SPLIT_SIZE: "1"} if plan.imbalance == "size" else {})}
+        record = plan.record(DB) | {"Settings": {SPLIT_SIZE: "1"} if plan.imbalance == "size" else {}}
         placed = {"Members": list("BC"[: plan.factor])}  # not on the first leader, which hears of a switch at once
         if not plan.shard_count:
             await server.databases.create(record | {"Topology": placed}, plan.factor)
@@ -249,7 +212,7 @@ class ShardedWorld(World):
 
     def _problems(self) -> list[str]:
         problems = list(self.transfers.problems(self._load))
-        if not self.plan.armed and not self.plan.loses_node:
+        if not self.plan.armed:
             problems += [f"without a fault, a request has failed {text}" for text in self.transfers.failures]
         return problems
 
@@ -264,15 +227,17 @@ class ShardedWorld(World):
 def _leftovers(opened: OpenDatabase) -> Iterator[str]:
     """Yield a message for each trace of an unfinished batch in an instance."""
     instance = opened.shard.instance
-    if instance is not None and (not instance.is_settled or instance._locks):
-        yield f"has {len(instance.intents)} intents and {len(instance.copies)} copies, or locks or decisions"
-    with closing(opened.database.snapshot()) as snapshot:
-        for id in (Intents.notes_id, Copies.notes_id, commit.NOTES):
-            if snapshot.extensions(Kind.NOTE, id):
-                yield f"has notes in {id}"
+    if instance is not None and not instance.is_settled:
+        yield "has a running batch"
+    for id in (notes.LOCKS, notes.INTENTS, notes.DECISIONS, notes.CONDITIONS):
+        if instance is not None and instance.notes.names(id):
+            yield f"has notes in {id}"
 
 
-run = partial(world.run, kind=ShardedWorld)
+def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Result:
+    with simulated_logs():  # A shard has a log while it moves.
+        return world.run(seed, plan, is_traced, ShardedWorld)
+
 
 if __name__ == "__main__":
     sys.exit(soak.main("resharding", run, __doc__))

@@ -355,6 +355,9 @@ class Writer:
     def enforce_unique(self, rules_json: bytes) -> None:
         self.real.enforce_unique(rules_json)
 
+    def enforce_locks(self, enforces: bool) -> None:
+        self.real.enforce_locks(enforces)
+
     def enable_expiration(self, clock: Callable[[], int] | None) -> None:
         self.real.enable_expiration(clock)
 

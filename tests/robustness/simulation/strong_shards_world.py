@@ -41,7 +41,9 @@ def draw_plan(seed: int) -> Plan:
     if not plan.is_operated:
         weights |= {"reshard": 0.3, "move": 0.2}
     shard_count = 3 if plan.is_operated else chance.choice((0, 3, 3, 3))
-    return replace(plan, weights=weights, shard_count=shard_count, factor=min(plan.factor, 3), is_strong=True)
+    may_be_single = shard_count and not plan.is_operated and set(plan.armed) <= {"kill", "power", "partition", "pause"}
+    factor = 1 if may_be_single and chance.random() < 0.5 else min(plan.factor, 3)
+    return replace(plan, weights=weights, shard_count=shard_count, factor=factor, is_strong=True)
 
 
 class StrongShardsWorld(StrongWorld):
@@ -84,9 +86,9 @@ class StrongShardsWorld(StrongWorld):
         plain_decide = Participant.decide
         plain_command = Resharding._command
 
-        def decide(*arguments):
+        def decide(*arguments, **keywords):
             self._aim(AIMED_DECISIONS_SHARE)
-            return plain_decide(*arguments)
+            return plain_decide(*arguments, **keywords)
 
         async def command(resharding, name, **fields):
             self._aim(AIMED_COMMANDS_SHARE)
@@ -118,7 +120,7 @@ class StrongShardsWorld(StrongWorld):
                 yield from (f"{name}: {text}" for text in self._unfinished_group(record))
         for node in self._holders():
             for opened in node.server.databases.open_databases():
-                for id in (notes.LOCKS, notes.INTENTS, notes.DECISIONS):
+                for id in (notes.LOCKS, notes.INTENTS, notes.DECISIONS, notes.CONDITIONS):
                     if opened.database.failure is None and (names := notes.AgreedNotes(opened.database).names(id)):
                         yield f"{opened.name} on {node.tag} has {id} {names}"
 

@@ -4,15 +4,15 @@ import random
 
 import pytest
 
-from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
-from tests.sharding.databases import EVENTUAL, Refused, put
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster, simulated_logs
+from tests.sharding.databases import Refused, put
 
 BALLAST_IDS = [f"ballast/{number}$full" for number in range(16)]
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    with simulated_cluster(tmp_path, 2) as simulated:
+    with simulated_logs(), simulated_cluster(tmp_path, 2) as simulated:
         yield simulated
 
 
@@ -24,7 +24,7 @@ def db(cluster):
     database.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}},
         name=NAME,
     )
     database.store({id: {"Text": random.Random(id).randbytes(200_000).hex()} for id in BALLAST_IDS})
@@ -56,7 +56,7 @@ def ids_by_shard(cluster):
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}},
         name=NAME,
     )
     ids = [db.id_in(shard) for shard in range(2)]
@@ -82,9 +82,12 @@ def test_new_shards_avoid_a_full_disk(cluster, ids_by_shard):
     db.store({id: {"Version": 2} for id in ids_by_shard})
 
 
-def test_the_only_copy_of_a_shard_moves_away_from_a_full_disk(cluster, ids_by_shard):
+def test_the_only_copy_of_a_shard_leaves_a_full_disk_by_a_resharding(cluster, ids_by_shard):
+    """A move has to wait, because the shard would first need a log on that disk."""
     db = SimulatedDb(cluster, 0)
     cluster.run(cluster.leader.databases.add_instance(f"{NAME}$1", "A", None, "B"))
+    assert "0 bytes free" in db.ask("GET", "/admin/databases/consistency", name=NAME)["WaitsFor"]
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=1, node="A")
     advance_until(cluster, lambda: cluster.nodes[1].find(f"{NAME}$1") is None)
     assert db.load(ids_by_shard[1])["Version"] == 1
     db.store({id: {"Version": 2} for id in ids_by_shard})

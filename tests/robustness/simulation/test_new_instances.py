@@ -1,23 +1,24 @@
 """What the new instances of a resharding or a move get beside the documents."""
 
+import asyncio
 from unittest import mock
 
 import pytest
 
 from pynori import limits
+from pynori.documents.wire import counts_of, covers
 from pynori.errors import OperationFailed
+from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.reporting import log
 from pynori.sharding.departures import Departures
 from pynori.sharding.resharding import Resharding
-from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster, simulated_logs
 from tests.robustness.simulation.sharded_batches import create
-from tests.robustness.simulation.test_catch_up import slow_links
-from tests.sharding.databases import EVENTUAL
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    with simulated_cluster(tmp_path, 3) as simulated:
+    with simulated_logs(), simulated_cluster(tmp_path, 3) as simulated:
         yield simulated
 
 
@@ -40,7 +41,7 @@ def test_each_instance_of_a_new_shard_reports_the_deletion_of_a_reused_id(cluste
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}},
         name=NAME,
     )
     position = reuse_ids(db)
@@ -61,7 +62,7 @@ def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}},
         name=NAME,
     )
     for batch in range(30):
@@ -80,7 +81,7 @@ def test_all_instances_of_a_new_shard_count_the_old_versions_at_the_switch(clust
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}},
         name=NAME,
     )
     db.store({f"things/{number}": {} for number in range(12)})
@@ -97,7 +98,7 @@ def test_all_instances_of_a_new_shard_count_the_old_versions_at_the_switch(clust
     with mock.patch.object(Resharding, "_command", command):
         db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=3)
         advance_until(cluster, lambda: vectors)
-    assert [old_vector in vector for vector in vectors] == [True] * 6
+    assert [covers(counts_of(vector), counts_of(old_vector)) for vector in vectors] == [True] * 6
 
 
 def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):
@@ -105,7 +106,7 @@ def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Topology": {"Members": ["A"]}},
         name=NAME,
     )
     position = reuse_ids(db)
@@ -122,7 +123,11 @@ def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):
 
 
 def test_a_moved_shard_reports_earlier_deletions_after_a_purge_of_tombstones(tmp_path):
-    with mock.patch.object(limits, "TOMBSTONE_PURGE_INTERVAL_MS", 2_000), simulated_cluster(tmp_path, 3) as cluster:
+    with (
+        mock.patch.object(limits, "TOMBSTONE_PURGE_INTERVAL_MS", 2_000),
+        simulated_logs(),
+        simulated_cluster(tmp_path, 3) as cluster,
+    ):
         check_deletions_after_moves(cluster)
 
 
@@ -132,7 +137,7 @@ def check_deletions_after_moves(cluster):
     db.ask(
         "PUT",
         "/admin/databases",
-        {"DatabaseName": NAME, "Sharding": {"Shards": shards}, "Settings": EVENTUAL},
+        {"DatabaseName": NAME, "Sharding": {"Shards": shards}},
         name=NAME,
     )
     position = reuse_ids(db)
@@ -147,6 +152,16 @@ def check_deletions_after_moves(cluster):
     cluster.wait(10)
 
     assert len(deleted_since(db, position)) == 12
+
+
+def slow_links(pause_s):
+    plain = OutgoingLink._read
+
+    async def read(*arguments):
+        await asyncio.sleep(pause_s)
+        await plain(*arguments)
+
+    return mock.patch.object(OutgoingLink, "_read", read)
 
 
 @pytest.mark.parametrize("tightens", [False, True])

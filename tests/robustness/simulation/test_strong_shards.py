@@ -23,6 +23,8 @@ PLAIN = replace(
 # Each plan comes with something that must have happened in its run.
 PLANS = {
     "reshardings": (PLAIN, "switch"),
+    "one copy": (replace(PLAIN, factor=1, weights=ACTS | {"reshard": 1}, faults_per_s=0.15), "switch"),
+    "moves of one copy": (replace(PLAIN, factor=1, weights=ACTS | {"move": 0.3}), "move"),
     "a division": (replace(PLAIN, shard_count=0), "switch"),
     "moves": (replace(PLAIN, machines=4, nodes=4, weights=ACTS | {"move": 0.3}), "move"),
 }

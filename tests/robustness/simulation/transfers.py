@@ -108,23 +108,12 @@ class Transfers:
     async def _ask(self, first: Node, method: str, path: str, body: Any = None) -> Response:
         """Send a request for the database. Like any client, go on to another node if one does not have it."""
         if not self._world.plan.armed:
-            first = self._without_conflicts(first)
+            first = first
         for node in (first, *self._world.nodes, first):
             response = await send(self._world, node, method, f"/databases/{self._world.db}{path}", body)
             if response.status != HTTPStatus.GONE:
                 break
         return response
-
-    def _without_conflicts(self, node: Node) -> Node:
-        """Return this node, or the preferred Member if the database is not sharded yet and has several instances.
-
-        Each instance of an unsharded database takes the writes that come to it, so clients must agree on one.
-        """
-        world = self._world
-        if node.server is None or world.plan.factor == 1 or node.server.state.sharded.get(world.db) is not None:
-            return node
-        preferred = node.server.state.records.shared(world.db)["Topology"]["Members"][0]
-        return next(member for member in world.nodes if member.tag == preferred)
 
     async def _save(self, node: Node, commands: list[Document], mode: str = "SingleNode") -> Response:
         return await self._ask(node, "POST", "/bulk_docs", {"Commands": commands, "TransactionMode": mode})
@@ -208,9 +197,6 @@ class Transfers:
             raise OperationFailed(f"{action}{query}: {response.status} {response.body[:300]!r}")
         self._world.clients.work.counts[action] += 1
 
-    async def remove_node(self, node: Node, tag: str) -> None:
-        await send(self._world, node, "DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true")
-
     # ---- the end
 
     def problems(self, load: Callable[[str], Document | None]) -> Iterator[str]:
@@ -220,18 +206,13 @@ class Transfers:
             count = sum(load(id) is not None for id in transfer.records)
             if count == 1:
                 yield f"{transfer} has left only one of its records"
-            elif not count and transfer.status == 201 and not self._world.plan.loses_node:
+            elif not count and transfer.status == 201:
                 yield f"{transfer} is lost"
             elif count and transfer.status in REFUSALS:
                 yield f"{transfer} is stored, although it was refused"
             stored += [transfer] if count else []
         yield from (f"{id} is lost" for id in (*BALLAST, *ACCOUNTS, *VAULTS) if load(id) is None)
-        # Two instances of a shard may both take writes after a failure, and the resolution of a conflict drops one.
-        plan = self._world.plan
-        # The last writes of a lost node may likewise have reached a new shard or instance, and not the one that serves.
-        has_third_copy = "reshard" in plan.weights or plan.imbalance
-        is_exact = plan.factor == 1 or not (plan.armed or (plan.loses_node and has_third_copy))
-        for id in (*VAULTS, *(ACCOUNTS if is_exact else ())):
+        for id in (*VAULTS, *ACCOUNTS):
             account = load(id) or {"Balance": 0, "Transfers": []}
             own = [transfer for transfer in stored if id in transfer.amounts]
             numbers = sorted(transfer.number for transfer in own)

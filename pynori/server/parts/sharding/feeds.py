@@ -22,14 +22,13 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
     """Return where the instance of the group `name` on a node sends its documents.
 
     During the copy, the first Member of each source feeds the first Member of each target, whose own group spreads
-    them. After the switch, every instance of a retired group feeds every complete instance of its successors. That
-    brings them the writes of an instance that was cut off, and proves that it may be deleted. A strong group has no
-    such writes.
+    them. After the switch, a retired instance without a log feeds every complete instance of its successors. That
+    proves that they have all of its files, which no other node has confirmed.
     """
     group = shard_map.group(name)
     if group is None:
         return []
-    if group.state is State.RETIRED and not group.is_strong:
+    if group.state is State.RETIRED and not group.has_log:
         receivers = [(shard, tag) for shard in successors(shard_map, group) for tag in shard.topology.complete_copies]
         return [_destination(shard, tag, urls, bytes_per_second=0) for shard, tag in receivers]
     if shard_map.resharding is None or group not in shard_map.sources or group.members[0] != node:

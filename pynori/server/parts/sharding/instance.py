@@ -32,11 +32,11 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.base.operations import Operation
 from pynori.sharding.copy_guard import CopyGuard, CopySpace
-from pynori.sharding.eventual.instance import EventualShard
-from pynori.sharding.eventual.intents import RESULTS_KEPT, LateResults
-from pynori.sharding.instance import ShardInstance
+from pynori.sharding.instance import LOOK_S
 from pynori.sharding.shards import Network, Shards
+from pynori.sharding.strong.fences import FenceLifter
 from pynori.sharding.strong.instance import StrongShard
+from pynori.upgrade.sharding import OldBatches
 
 RESPONSES_SIZE_BYTES: Final = 2 * MIB
 NOTE_RETRY_S: Final = 1.0
@@ -53,7 +53,6 @@ class ShardHost:
     network: Network
     rand: Rand
     copy_space: CopySpace
-    late_results: LateResults = field(default_factory=lambda: LateResults(RESULTS_KEPT))
     # Each hears of the operations of all databases, with the name of their group.
     operation_watchers: set[Callable[[str, Operation], None]] = field(default_factory=set)
 
@@ -62,7 +61,8 @@ class DatabaseShard(Part):
     """Attaches a `ShardInstance` to the database for as long as its record is a shard's."""
 
     def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
-        self.instance: ShardInstance | None = None
+        self.instance: StrongShard | None = None
+        self.old_batches: OldBatches | None = None
         self.request_count = 0  # of the requests for the whole database that are running here
         self.filled_etag = 0  # Items up to this etag are known to be copies from a resharding's sources.
         # The responses to the latest writes that had request ids, keyed by the id and the hash of the request.
@@ -73,6 +73,7 @@ class DatabaseShard(Part):
         self._host = host
         self._was_resharded = False  # tombstones are held under RESHARDING
         self._tasks = Tasks()
+        self._fences = FenceLifter(database, record, self._tasks)
         self._looking: asyncio.Task[None] | None = None
         self.follow(record)
 
@@ -97,10 +98,10 @@ class DatabaseShard(Part):
             batch = database.batch()
             for name, mark in marks.items():
                 batch.set_position(name, mark)
-            if not shard.is_strong:
+            if not shard.has_log:
                 _buckets_note(shard).add(batch)
             await database.submit_here(batch)
-        if shard.is_strong:  # A note takes an etag, for which a member may need the others.
+        if shard.has_log:  # A note takes an etag, for which a member may need the others.
             self._tasks.start(f"buckets of {shard.name}", self._note_buckets(shard))
 
     async def _note_buckets(self, shard: Shard) -> None:
@@ -124,16 +125,30 @@ class DatabaseShard(Part):
         assert self.instance is not None
         self.instance.follow(shard, record[SHARD]["Since"])
         self.instance.is_leaving = shard.topology.is_retired(self._state.node_tag)
+        self._fences.follow(record)
         self._keep_tombstones(shard)
 
     def _attach(self, shard: Shard) -> None:
         assert self._host is not None, "a server gives all of its databases a host"
         shards = Shards(self._host.network, sharding.plain_name(shard.name))
         guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
-        arguments = (self._database, shard, shards, self._host.rand, guard)
-        instance = StrongShard(*arguments) if shard.is_strong else EventualShard(*arguments, self._host.late_results)
+        instance = StrongShard(self._database, shard, shards, self._host.rand, guard)
         self.instance = self._database.neighbours = instance
-        self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(lambda: self.on_look()))
+        self._database.admission.enforce_locks(True)
+        self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(self._look))
+        self.old_batches = OldBatches(self._database, shards)
+        if self.old_batches.has_notes:
+            _note_old_parts(instance, self.old_batches)
+            self._tasks.start(f"upgrade of {shard.name}", _finish_old_batches(instance, self.old_batches))
+
+    def _look(self) -> None:
+        if self.instance is not None and not self.instance.shard.has_log and self.instance.notes.may_have_locks():
+            self._fences.look()
+        self.on_look()
+
+    @property
+    def has_old_batches(self) -> bool:
+        return self.old_batches is not None and self.old_batches.has_notes
 
     def _detach(self) -> None:
         """Make this an unsharded database again, because its conversion to a sharded one was cancelled.
@@ -142,6 +157,7 @@ class DatabaseShard(Part):
         """
         if self.instance is not None and self._looking is not None:
             self.instance.end_sharding()
+            self._database.admission.enforce_locks(False)
             self._looking.cancel()
             self._database.tombstones.release(RESHARDING)
             self.instance = self._database.neighbours = None
@@ -167,7 +183,7 @@ class DatabaseShard(Part):
     @property
     def is_settled(self) -> bool:
         """Whether no batch over several shards needs this instance any more."""
-        return self.instance is None or self.instance.is_settled
+        return self.instance is None or (self.instance.is_settled and not self.has_old_batches)
 
     def operation_changed(self, operation: Operation) -> None:
         """Tell the clients that watch the sharded database through any node."""
@@ -176,15 +192,34 @@ class DatabaseShard(Part):
                 watcher(self._database.name, operation)
 
     def problems(self) -> list[Problem]:
-        return [] if self.instance is None else self.instance.problems()
+        problems = [] if self.instance is None else self.instance.problems()
+        if self.old_batches is not None and self.old_batches.obstacle:
+            text = f"a stored batch over several shards cannot be ended: {self.old_batches.obstacle}"
+            problems.append(
+                Problem("shard-locks", text, "Start that node. If the instance is lost, remove it from its shard.")
+            )
+        return problems
 
     def is_busy(self) -> bool:
         return self.instance is not None
 
     async def close(self) -> None:
         await self._tasks.cancel()
+        if self.old_batches is not None:
+            self.old_batches.close()
         if self.instance is not None:
             await self.instance.close()
+
+
+async def _finish_old_batches(instance: StrongShard, old_batches: OldBatches) -> None:
+    while old_batches.has_notes:
+        await asyncio.sleep(LOOK_S)
+        await old_batches.finish()
+        _note_old_parts(instance, old_batches)
+
+
+def _note_old_parts(instance: StrongShard, old_batches: OldBatches) -> None:
+    instance.unfinished_upgrade = "it has a part of a batch that has not ended" if old_batches.has_parts else ""
 
 
 def _buckets_note(shard: Shard) -> ExtensionCommand:

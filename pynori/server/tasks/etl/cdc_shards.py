@@ -2,12 +2,6 @@
 
 A sink reads existing documents through `Holdings`, and `ShardedHoldings` extends that to the other shards. The sink
 runs on the shard with the first bucket, and each of its commits is atomic across the shards.
-
-The instances of each shard replicate independently, though. A failover can thus lose one shard's part of a commit,
-while the sink's position survives on another shard. To guard against that, the sink waits after each commit until all
-Members have it (`settle`). In addition, the state that a commit stores asks for that commit's documents to be read from
-the source again, and only the next commit withdraws the request. Any change of the Members ends the run, so the next
-run repairs those documents. Strong shards lose no part, and need none of this.
 """
 
 from __future__ import annotations
@@ -28,12 +22,9 @@ from pynori.documents.other_shards import ForeignDocument, as_read
 from pynori.errors import Unavailable, with_our_errors
 from pynori.js.bridge import QUESTION
 from pynori.sharding.instance import ShardInstance
-from pynori.sharding.shards import Instance, together
 from pynori.sql.postgresql import Interrupted
 
 READ: Final = "cdc read"  # a call that runs one of _READS of an instance's `Holdings`
-# A call that returns once a given number of other instances have all that the called one has.
-REPLICATED: Final = "cdc replicated"
 _READS: Final = ("conflicts", "conflict_count", "conflicted", "attachment", "count", "mark", "page")
 INTERRUPT_LOOK_S: Final = 0.2
 Result = TypeVar("Result")
@@ -54,7 +45,7 @@ async def serve_read(database: Database, name: str, *arguments: Any) -> tuple[st
 
 
 class ShardedHoldings(Holdings):
-    """The documents of all shards, for as long as the shards and their Members stay the same.
+    """The documents of all shards, for as long as the shards stay the same.
 
     A `Mark` is normally an instance's id and its last etag. Here the first element is instead a JSON object with the
     last etag of each shard's instance, and the second is 0.
@@ -66,8 +57,6 @@ class ShardedHoldings(Holdings):
         self._shards = instance.shards
         self._map = instance.shards.map
         self._loop = asyncio.get_running_loop()
-        self._replicated = [shard for shard in self._map.shards if len(shard.members) > 1 and not shard.is_strong]
-        self.can_lose_parts = bool(self._replicated)
 
     @with_our_errors
     def get(self, id: str) -> StoredDocument | ForeignDocument | None:
@@ -123,15 +112,9 @@ class ShardedHoldings(Holdings):
                 yield [(id, json) for id, json in page]
 
     async def settle(self) -> None:
-        """Wait until all Members of each shard have its writes. Raises Unavailable if the Members have changed."""
-        send = self._shards.network.send
-        await together(
-            send(Instance.of(shard, node), REPLICATED, (len(shard.members) - 1,))
-            for shard in self._replicated
-            for node in shard.members
-        )
-        if _members(self._shards.map.shards) != _members(self._map.shards):
-            raise Unavailable("the shards of the database, or their nodes, have changed")
+        """Raise Unavailable if the shards have changed."""
+        if _group_ids(self._shards.map.shards) != _group_ids(self._map.shards):
+            raise Unavailable("the shards of the database have changed")
 
     def _read(self, shard: Shard, name: str, *arguments: Any) -> Any:
         """Call a method of `Holdings` on a shard, and return the id of the responding instance and the result."""
@@ -155,8 +138,8 @@ class ShardedHoldings(Holdings):
         return future.result()
 
 
-def _members(shards: Sequence[Shard]) -> dict[str, set[str]]:
-    return {shard.group_id: set() if shard.is_strong else set(shard.members) for shard in shards}
+def _group_ids(shards: Sequence[Shard]) -> set[str]:
+    return {shard.group_id for shard in shards}
 
 
 def _etags_of(mark: Mark) -> dict[str, int]:

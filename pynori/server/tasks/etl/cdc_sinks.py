@@ -9,7 +9,6 @@ its progress and failed documents in the cluster's state. It also registers the 
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
@@ -218,11 +217,11 @@ class CdcSink(Pipeline):
     async def replicated_etag(self) -> int | None:
         """Return the etag up to which all other Members have this instance's writes, or None if none can be lost.
 
-        In a sharded database, this waits until they have all writes.
+        Shards lose none, but the run ends when they are replaced.
         """
         if isinstance(self._holdings, ShardedHoldings):
             await self._holdings.settle()
-            return sys.maxsize if self._holdings.can_lose_parts else None
+            return None
         state = self.site.state
         if not self._has_task():
             return 0

@@ -30,18 +30,16 @@ from pynori.cluster.model import records, sharding
 from pynori.cluster.model.sharding import Shard
 from pynori.cluster.state.backed_up_records import reservation
 from pynori.documents.database import Database
-from pynori.documents.kinds import Kind, note_command
+from pynori.documents.kinds import Kind
 from pynori.errors import Corrupt, DiskFull, OperationCanceled, with_our_errors
 from pynori.runtime.net.calls import Items
 from pynori.runtime.system.rand import base64_id
 from pynori.security.keys import Key
 from pynori.server.server import Server
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
-from pynori.sharding.eventual import commit
-from pynori.sharding.eventual.intents import Intents
-from pynori.sharding.eventual.standby import Copies
 from pynori.sharding.shards import Instance, together
 from pynori.sharding.strong import notes
+from pynori.upgrade.sharding import add_erasures
 
 CHECK: Final = "check restore"
 FILL: Final = "restore"
@@ -72,7 +70,6 @@ class ShardRestore:
         self._state = server.state
         self._name = name
         self._parts = parts
-        self._instance_ids: dict[str, str] = {}  # of the filled shards, by the ids of their groups
 
     def _shard_of(self, part: Part) -> Shard:
         return self._state.sharded.find(self._name).numbered(part.shard)
@@ -134,14 +131,9 @@ class ShardRestore:
                 filling = self._server.sharding.network.send(
                     instance, FILL, arguments, _sent_pieces(restoration, check)
                 )
-                self._instance_ids[instance.group_id] = await filling
+                await filling
 
         await together(map(fill_on, by_node))
-
-    async def make_strong(self) -> None:
-        """Begin the sequences of the filled shards. If that is not possible yet, a conversion follows the restore."""
-        if all(self._instance_ids.values()) and await self._server.sharding.changes.can_become_strong(self._name):
-            await self._state.sharded.propose("adopt", database=self._name, sources=self._instance_ids)
 
     async def until_served(self) -> None:
         names = [self._shard_of(part).name for part, _ in self._parts]
@@ -264,9 +256,7 @@ async def _erase_batches(database: Database) -> None:
     """Erase the notes of batches over several shards. All of their parts are in the backup, or none."""
     batch = database.batch()
     with closing(database.snapshot()) as snapshot:
-        for id in (commit.NOTES, Intents.notes_id, Copies.notes_id):
-            for note in with_our_errors(snapshot.extensions)(Kind.NOTE, id):
-                note_command(id, note.name, b"").add(batch)
+        add_erasures(snapshot, batch)
         for id in (notes.LOCKS, notes.INTENTS, notes.DECISIONS):
             for note in with_our_errors(snapshot.extensions)(Kind.NOTE, id):
                 write_agreed_note(batch, id, note.name, b"")

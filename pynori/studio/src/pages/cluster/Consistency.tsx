@@ -46,9 +46,6 @@ function Convert({ database, status }: { database: string; status: Status }) {
     >
       <p>{MEANINGS[mode]}</p>
       {!cancels && <p class="quiet">The database stays in use, but its writes wait during the last step.</p>}
-      {!cancels && status.Shards && (
-        <p class="quiet">Each shard is copied into a new one, so its nodes need room for both.</p>
-      )}
     </Action>
   );
 }
@@ -85,7 +82,7 @@ export function useConsistency(database?: string): Status | undefined {
 
 /** Shows the mode and the leader in a few lines, so that they fit above the list of nodes. */
 export function Consistency({ group, status }: { group: Database; status: Status }) {
-  const stopped = status.Shards?.filter((shard) => !shard.HasMajority).map((shard) => shard.Number);
+  const stopped = status.Shards?.filter((shard) => shard.HasMajority === false).map((shard) => shard.Number);
   // Voters that run may still fail to agree on a leader, which the condition of the database does not tell.
   const isStated = Boolean(group.Condition) && group.State !== "degraded";
   return (
@@ -93,7 +90,7 @@ export function Consistency({ group, status }: { group: Database; status: Status
       <div class="bar">
         <h2 id="consistency">{status.Consistency === "Single" ? "One copy" : `${status.Consistency} consistency`}</h2>
         <span class="grow">{status.Leader && `Node ${status.Leader} leads.`}</span>
-        {!group.Name.includes("$") && <Convert database={group.Name} status={status} />}
+        {!status.Shards && !group.Name.includes("$") && <Convert database={group.Name} status={status} />}
       </div>
       <p class="quiet">
         {MEANINGS[status.Consistency]}
