@@ -117,8 +117,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         cache: How server responses are cached: `"checked"` (default), `"aggressive"` or `"none"`.
         wait_for_replicas: On a cluster, return from a write only when this many other nodes have it, or a
             `"majority"` of all. Default: 0.
-        cluster_wide: On a server or a cluster, commit documents by consensus, so that expected versions hold across
-            nodes. Default: `False`.
+        cluster_wide: `True` means `consistency="strong"`. Default: `False`.
         consistency: `"strong"` refuses a database on several nodes unless it is strong, and creates a missing one as
             strong. A folder or a single instance passes. Default: `"any"`.
         topology_cache: The folder in which cluster addresses are remembered. `True` (default) uses

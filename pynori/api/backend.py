@@ -364,24 +364,12 @@ class Backend(ABC):
         return read
 
     def read_latest(self, id: str) -> Stored | None:
-        """Read a document from the node that the next write will go to, without a cache.
-
-        With cluster-wide writes, the cluster *confirms* this read, which means that it reflects all earlier such
-        writes.
-        """
+        """Read a document from the node that the next write will go to, without a cache."""
         return self.read(id)
 
     def head(self, id: str) -> Stored | None:
         """As `read_latest`, but the JSON may be left out."""
         return self.read_latest(id)
-
-    def read_unconfirmed(self, id: str) -> Stored | None:
-        """As `read_latest`, for a call that writes nothing and so must work without a quorum."""
-        return self.read_latest(id)
-
-    def head_unconfirmed(self, id: str) -> Stored | None:
-        """As `read_unconfirmed`, but the JSON may be left out."""
-        return self.head(id)
 
     @abstractmethod
     def ask(self, questions: Sequence[Question]) -> Sequence[Response]:
@@ -394,7 +382,7 @@ class Backend(ABC):
         return response
 
     def ask_latest(self, question: Question) -> Response:
-        """As `ask`, from where the next write will go, and confirmed as `read_latest` is."""
+        """As `ask`, from where the next write will go, without a cache."""
         return self.ask([question])[0]
 
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
@@ -422,13 +410,6 @@ class Backend(ABC):
 
     @abstractmethod
     def release_moment(self, moment_id: str) -> None: ...
-
-    def ask_for_session(self, questions: Sequence[Question]) -> Sequence[Response]:
-        """As `ask`, but confirmed as `read_latest` is.
-
-        A session does not write a value that it finds already stored, so a stale read could make it skip a write.
-        """
-        return self.ask(questions)
 
     def await_replicas(self) -> None:  # noqa: B027
         """Wait for `wait_for_replicas` as a write does. This is for a call that wrote nothing because its work was
@@ -458,14 +439,9 @@ class Backend(ABC):
         """Have the database carry out an upsert exactly once. Return None if it is declined, and nothing is written."""
         return None
 
-    @property
-    def is_cluster_wide(self) -> bool:
-        """Whether `write` goes through the consensus of a cluster."""
-        return False
-
-    def coordinated(self) -> Backend:
-        """Return a view of this backend in which an expected change vector holds across all nodes."""
-        return self
+    def require_one_order(self, purpose: str) -> None:
+        """Raise InvalidArgument if several instances take writes without agreeing on them."""
+        return
 
     def new_write_id(self) -> str | None:
         """Return a `@write-id`, if the writes of this backend have one."""

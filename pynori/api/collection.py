@@ -40,7 +40,6 @@ from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
     AlreadyExists,
-    CollectionMismatch,
     ConcurrencyError,
     Conflict,
     DocumentDoesNotFit,
@@ -119,7 +118,7 @@ class Collection(Generic[T]):
 
     def get_versioned(self, id: Key) -> tuple[T, str] | None:
         """Return the object and its change vector, for a later write with `expected_change_vector`, or `None`."""
-        stored = self.documents.find(id, self._database.backend.read_unconfirmed)
+        stored = self.documents.find(id, self._database.backend.read_latest)
         self.documents.guard([id], [stored])
         return None if stored is None else (self.model.read(stored), stored.change_vector)
 
@@ -136,7 +135,7 @@ class Collection(Generic[T]):
         return found
 
     def __contains__(self, id: Key) -> bool:
-        stored = self.documents.find(id, self._database.backend.read_unconfirmed)
+        stored = self.documents.find(id, self._database.backend.read_latest)
         self.documents.guard([id], [stored])
         return stored is not None
 
@@ -588,10 +587,7 @@ class Collection(Generic[T]):
             if stored is None and expected_change_vector is None:
                 backend.await_replicas()
                 return False
-            try:
-                return backend.write(Transaction([command]))[0].deleted
-            except CollectionMismatch:  # A cluster-wide write cannot spare a document that has moved.
-                return False
+            return backend.write(Transaction([command]))[0].deleted
         batch.add(command)
         return stored is not None
 

@@ -9,9 +9,6 @@ from __future__ import annotations
 from functools import reduce
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import msgspec
-
-import pynori
 from pynori.api.backend import Command, Transaction
 from pynori.api.batch import plain_id, put_command
 from pynori.api.connected import Connected
@@ -78,21 +75,10 @@ def resolve(database: Connected, conflict: ConflictedDocument, value: Any) -> Wr
     # The write alone would not notice that a rule has resolved the conflict, since the result has the same union.
     _require_versions(database, conflict)
     try:
-        return _write(database, command)
+        return database.write(Transaction([command]))[0]
     except DocumentConflict:
         _require_versions(database, conflict)
         raise
-
-
-def _write(database: Connected, command: Command) -> Written:
-    """Write a resolution to one node, also with `cluster_wide`. Only a node knows which versions it has received."""
-    if not (database.options.cluster_wide and database.backend.is_remote):
-        return database.write(Transaction([command]))[0]
-    database.refuse_in_transaction([command.id])
-    database.declare_for([command])
-    options = msgspec.structs.asdict(msgspec.structs.replace(database.options, cluster_wide=False))
-    with pynori.open(database.backend.location, **options) as plain:
-        return plain.connected.write(Transaction([command]))[0]
 
 
 def _command_for(conflict: ConflictedDocument, value: Any, is_local: bool) -> Command:

@@ -91,7 +91,6 @@ class Running:
         self.independent_ids: list[str] = []  # what the function has written outside the transaction
         # The id of a document that the function has read, and then overwritten outside the transaction.
         self.overwritten_id = ""
-        self.outside_ids: set[str] = set()  # The ids in `reads` that were first read by an outside read.
 
     def note_outside(self, id: str, change_vector: str) -> None:
         """Record an outside read, so that the commit checks it."""
@@ -100,7 +99,6 @@ class Running:
             return
         if change_vector or is_possible_id(key):
             self.reads[key] = change_vector
-            self.outside_ids.add(key)
 
     def note_independent_write(self, ids: Sequence[str]) -> None:
         """Record that the function is about to write outside the transaction."""
@@ -207,14 +205,6 @@ class Connected(Locked):
         pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
         id = "" if self.backend.is_remote else self.backend.database_id()
         return reconnect, (self.backend.current_location(), self.options, pending, id)
-
-    def coordinated(self) -> Connected:
-        """Return a view over `Backend.coordinated` for the duration of one call. It must not be closed."""
-        if (backend := self.backend.coordinated()) is self.backend:
-            return self
-        view = object.__new__(Connected)
-        vars(view).update(vars(self), backend=backend)
-        return view
 
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""

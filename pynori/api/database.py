@@ -154,7 +154,7 @@ class Database(Closing):
         return None if stored is None else stored.json
 
     def __contains__(self, id: str) -> bool:
-        head = self.backend.head_unconfirmed(plain_id(id))
+        head = self.backend.head(plain_id(id))
         self._documents.guard([plain_id(id)], [head])
         return head is not None
 

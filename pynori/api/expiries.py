@@ -17,13 +17,11 @@ from contextlib import suppress
 from datetime import datetime
 
 from pynori.api.backend import Backend, Command, Transaction
-from pynori.api.document import is_due
 from pynori.api.records import Stored
 from pynori.documents.wire import ExpiryResult
 from pynori.errors import ConcurrencyError, TimeoutExpired
 from pynori.limits import EXPIRED_IDS_MAX
 from pynori.runtime.threadsafe.locking import Locked
-from pynori.runtime.time.timestamps import parse_timestamp
 
 
 class Expiries(Locked):
@@ -58,20 +56,15 @@ def _expire_part(backend: Backend, ids: list[str]) -> ExpiryResult:
 def delete_expired(backend: Backend, versions: Sequence[Stored]) -> list[Stored]:
     """Delete documents that are due and in the way of a write, and return those that the database keeps.
 
-    The client deletes them itself if the database does not decide. It also does for a cluster-wide write, which could
-    reach a replica before an instance's deletion, and then asks only for the time. If one has changed, it deletes none.
+    The client deletes them itself if the database does not decide. If one has changed then, it deletes none.
     """
     ids = [stored.id for stored in versions]
-    result = _expire_part(backend, []) if backend.is_cluster_wide else expire(backend, ids)
+    result = expire(backend, ids)
     if result.now is None:
         kept_ids = set() if is_expiration_enabled(backend) else set(ids)
-    elif backend.is_cluster_wide:
-        now = parse_timestamp(result.now)
-        kept_ids = {stored.id for stored in versions if not is_due(stored.json, now)}
+        _delete(backend, [stored for stored in versions if stored.id not in kept_ids])
     else:
         kept_ids = set(result.kept)
-    if result.now is None or backend.is_cluster_wide:
-        _delete(backend, [stored for stored in versions if stored.id not in kept_ids])
     return [stored for stored in versions if stored.id in kept_ids]
 
 

@@ -72,7 +72,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
     cache: CacheMode = "checked"  # How a server's responses are cached.
     wait_for_replicas: int | Literal["majority"] = 0  # other instances that have a write before it returns
-    cluster_wide: bool = False  # documents are written by consensus
+    cluster_wide: bool = False  # another name for consistency="strong"
     consistency: Consistency = "any"  # "strong" creates a strong database, and refuses replicas that are not
     # The folder in which the addresses of nodes are cached. True means the user's cache folder, and False no cache.
     topology_cache: bool | str | os.PathLike[str] = True
@@ -102,6 +102,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             allowed = get_args(choices)
             if getattr(self, name) not in allowed:
                 raise InvalidArgument(f"{name} must be one of {', '.join(allowed)}, got {getattr(self, name)!r}")
+        if self.cluster_wide:
+            msgspec.structs.force_setattr(self, "consistency", "strong")
 
     @property
     def database_key(self) -> Key | None:
@@ -110,10 +112,6 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         from pynori.security.keys import Key
 
         return self.key if isinstance(self.key, Key) else Key(self.key, "key")
-
-    @property
-    def has_strong_writes(self) -> bool:
-        return bool(self.wait_for_replicas or self.cluster_wide)
 
     @property
     def timeout_ms(self) -> int:

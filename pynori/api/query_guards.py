@@ -63,16 +63,10 @@ class QueryGuards(Locked):
         with self._lock:
             return list(self._versions)
 
-    def replace_versions(self) -> bool:
-        """Return whether a count or a sum may do without guarding the version of each document.
-
-        With `cluster_wide` it may not, because the cluster checks versions for all nodes, and queries on only one.
-        """
-        if self.options.cluster_wide:
-            return False
+    def replace_versions(self) -> None:
+        """Note that a count or a sum relies on these guards, and does not guard the version of each document."""
         with self._lock:
             self._is_relied_on = True
-        return True
 
     # ---- reads
 

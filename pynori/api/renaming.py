@@ -116,7 +116,7 @@ def rename(
 def former_collections(documents: Documents[Any], id: str) -> set[str]:
     """Return the folded names of this collection and of those from which a document, maybe deleted, has moved here."""
     backend = documents.database.backend
-    stored = backend.read_unconfirmed(id)
+    stored = backend.read_latest(id)
     revisions = map(ReceivedDocument.of, backend.operations.revisions(id, 0, limits.BY_QUERY_BATCH))
     versions: list[Stored] = [*revisions] if stored is None else [stored, *revisions]
     names = {folded(documents.name)}
@@ -137,8 +137,6 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
     documents.database.refuse_in_transaction()
     if folded(new_name) == folded(documents.name):
         raise InvalidArgument(f"the new name must differ from '{documents.name}' by more than case, got '{new_name}'")
-    if documents.database.backend.is_cluster_wide:
-        raise InvalidArgument("rename() cannot use cluster-wide writes. Open the database without cluster_wide.")
     for name, record in _migrations_of(documents.database, documents.name).items():
         if record.get("Runner"):
             raise InvalidArgument(f"the migration '{name}' is running, or its program was killed. Finish it first.")

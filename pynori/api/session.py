@@ -290,20 +290,14 @@ class Session:
         elif (running := self._database.running_transaction()) is not None:
             running.note_outside(id, change_vector)
 
-    def _make_room_for_writes(self, outside_ids: set[str]) -> None:
-        """If the commit would have too many commands, take the checks of documents out of its batch.
-
-        They become one guard. Only a batch is checked for a whole cluster, so there the session's own reads stay in it,
-        and only the `outside_ids` are taken out.
-        """
+    def _make_room_for_writes(self) -> None:
+        """If the commit would have too many commands, take the checks of documents out of its batch, into one guard."""
         guards = self._query_guards
         assert guards is not None
         write_count_max = len(self._tracked) + len(self._deleted) + len(self._deferred.targets)
         if len(self._first_read) + write_count_max + _ADDED_COMMANDS_MAX <= limits.BATCH_COMMANDS_MAX:
             return
-        takes_all = not guards.options.cluster_wide
-        keys = list(self._first_read if takes_all else (outside_ids & self._first_read.keys()) - self._known.keys())
-        guards.take_over({key: self._first_read.pop(key) for key in keys})
+        guards.take_over({key: self._first_read.pop(key) for key in list(self._first_read)})
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         """Return the session's object for the first of these ids that has one, or None."""
@@ -350,7 +344,8 @@ class Session:
         text = collection.translated(event.text, event.parameters)
         request = queries.request(text, event.parameters, options, page_size)
         sources = queries.sources_of(text, is_count=page_size == 0) if self._guards_reads else None
-        if sources and guards is not None and guards.replace_versions():
+        if sources and guards is not None:
+            guards.replace_versions()
             sources = None
         get_response = None if sources else self._later(request)
 
@@ -439,7 +434,7 @@ class Session:
         if guards is not None and any(isinstance(question, Query) for question in questions):
             texts = guards.ask(questions)
         else:
-            texts = self._database.backend.ask_for_session(questions)
+            texts = self._database.backend.ask(questions)
         for (_, answer), text in zip(waiting, texts, strict=True):
             answer.append(text)
 

@@ -111,7 +111,7 @@ class Attempt:
         """Return an id that the function has written past its session into a collection that it has queried, or ""."""
         texts = folded(" ".join(self._running.queries.bodies))
         for id in filter(is_possible_id, self._running.independent_ids[:OWN_WRITES_EXAMINED_MAX]):
-            head = self._database.backend.head_unconfirmed(id)
+            head = self._database.backend.head(id)
             collection = collection_of_id(id) if head is None else head.collection
             if ALL_DOCUMENTS in texts or re.search(rf"from\W+{re.escape(folded(collection or ''))}\b", texts):
                 return id
@@ -146,9 +146,9 @@ class Attempt:
         """
         if running_transactions.get() and ((changes := self.session.changes()) or self._running.queries):
             self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
-        self.session._make_room_for_writes(self._running.outside_ids)
+        self.session._make_room_for_writes()
         try:
-            self._confirm_expiries(commits=True)
+            self._confirm_expiries()
             self._save()
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
@@ -174,28 +174,17 @@ class Attempt:
         if not self._may_be_stored:
             self.session._undo_log.undo()
 
-    def _confirm_expiries(self, commits: bool) -> None:
-        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any.
-
-        `commits` is false for an attempt that has raised an error, and will write nothing.
-        """
+    def _confirm_expiries(self) -> None:
+        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any."""
         if not (ids := self._running.expiries.take_ids()):
             return
         # The deletions would wait for the precedence of this transaction, or of one around it.
         self.precedence.end()
         self._database.note_independent_write(())
-        if commits and self._database.backend.is_cluster_wide:
-            self._sweep_replaced(ids)
         kept_ids, database_time = expire(self._database.backend, ids)
         if kept_ids and database_time:
             self.next_time = min(parse_timestamp(database_time), self.next_time or SystemClock().now())
             raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
-
-    def _sweep_replaced(self, expired_ids: list[str]) -> None:
-        """Delete by consensus those expired documents under whose ids the attempt is about to put new ones."""
-        replaced_ids = [id for id in expired_ids if folded(id) in self.session._tracked]
-        versions = filter(None, map(self._database.backend.read_latest, replaced_ids))
-        self._database.sweep(*versions)
 
     def has_read_consistently(self, error: Exception) -> bool:
         """After the function has raised `error`, return whether all that it read is still unchanged.
@@ -204,8 +193,8 @@ class Attempt:
         run again. On the last attempt, ConcurrencyError is raised instead.
         """
         try:
-            self._confirm_expiries(commits=False)
-            self.session._make_room_for_writes(self._running.outside_ids)
+            self._confirm_expiries()
+            self.session._make_room_for_writes()
             self.session._check_reads()
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):

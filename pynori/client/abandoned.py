@@ -19,5 +19,5 @@ class AbandonedWrite:
 
 
 def tells_outcome(reply: Reply) -> bool:
-    """Return whether no other node needs to be asked. A cluster-wide write has its results in place of an outcome."""
-    return reply.status < 300 and reply.json().get("Outcome", STORED) in (STORED, NOT_STORED)
+    """Return whether no other node needs to be asked."""
+    return reply.status < 300 and reply.json().get("Outcome") in (STORED, NOT_STORED)

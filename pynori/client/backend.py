@@ -1,7 +1,7 @@
 """The backend through which the Python API reads and writes a database on a server or a cluster.
 
 `ServerBackend` implements `api/backend.py` with HTTP requests. `Router` chooses the node for each request, reads go
-through `Cache`, and `writes.py` or `cluster_wide.py` stores each transaction exactly once.
+through `Cache`, and `writes.py` stores each transaction exactly once.
 
 Servers keep their counters for new ids in the collection `@hilo`. Scans and counts leave it out, because an embedded
 database has no such documents.
@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from copy import copy
 from functools import partial
 from typing import Any, NoReturn, Unpack
 
@@ -21,7 +19,6 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import Amounts, Backend, BulkTransaction, Command, Edited, Load, Query, Question, Transaction
 from pynori.api.column_offers import body_with_offer
-from pynori.api.connected import running_transactions
 from pynori.api.database import Database
 from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded
@@ -43,12 +40,10 @@ from pynori.client.sharding import first_context_id
 from pynori.client.staging import Stager, encode_puts
 from pynori.client.unique_writes import Duties, UniqueWrites
 from pynori.documents.edits import Edit
-from pynori.documents.guards import Guards, PrecedenceRequest
+from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 from pynori.documents.wire import (
     ALL_COLLECTIONS,
-    KNOWN_INDEX_FIELD,
-    LATEST_INDEX,
     REQUIRE_ALL_KEY,
     STAMP_FIELD,
     ChangePage,
@@ -70,7 +65,6 @@ NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start i
 MISSING = b'{"Results":[null]}'
 _BEFORE_DOCUMENT = b'{"Results":['
 _AFTER_DOCUMENT = b'],"Includes":{}}'
-CLUSTER_WIDE_BATCH_SIZE_BYTES = limits.STATE_COMMAND_SIZE_BYTES_MAX // 4  # the rest is for ids and checks
 URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 
 
@@ -100,12 +94,6 @@ class ServerBackend(Backend):
         self.router = Router(given, self.name, options)
         self._options = options
         self._root = database_path(self.name, "")
-        # With cluster-wide writes, a read on which a write depends sends these header fields. They make the node apply
-        # the latest cluster-wide transactions before it reads.
-        self._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX} if options.cluster_wide else None
-        if options.cluster_wide:
-            self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
-        self._balances_scans = True
         self._cache = Cache(self.router, options.cache, self.changes_after)
         self._edits = ServerEdits(self.router, self.name)
         self._stager = Stager(self.router, self.name)
@@ -186,25 +174,11 @@ class ServerBackend(Backend):
         return _document_in(self._cache.read(self._call_for(Load((id,)))))
 
     def read_latest(self, id: str) -> ReceivedDocument | None:
-        return _document_in(self.router.send(self._call_for(Load((id,))), fields=self._confirming)[0])
-
-    def read_unconfirmed(self, id: str) -> ReceivedDocument | None:
         return _document_in(self.router.send(self._call_for(Load((id,))))[0])
 
-    head_unconfirmed = read_unconfirmed
-
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        # Inside a transaction, read the latest state: no check at the commit would show that a query has missed a
-        # document.
-        return self._ask_with(questions, self._confirming if running_transactions.get() else None)
-
-    def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
-        return self._ask_with(questions, self._confirming)
-
-    def _ask_with(self, questions: Sequence[Question], confirming: dict[str, str] | None) -> list[bytes]:
-        """Send loads and queries with the header fields `confirming`, and return the bodies of their responses."""
         try:
-            return self._ask([self._call_for(question) for question in questions], confirming)
+            return self._ask([self._call_for(question) for question in questions])
         except PynoriError as error:
             self._explain_embed(error)
             raise
@@ -214,14 +188,10 @@ class ServerBackend(Backend):
         if self._options.embed is not None and isinstance(error, NoEmbeddingModel):
             error.args = (NOT_OWN_EMBED,)
 
-    def _confirming_for(self, is_latest: bool) -> dict[str, str] | None:
-        return self._confirming if is_latest or running_transactions.get() else None
-
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[bytes, str]:
         call = self._call_for_query(query, tells_stamp=True)
-        confirming = self._confirming_for(is_latest)
         try:
-            reply = self.router.send(call, fields=confirming)[0] if is_latest or confirming else self._cache.read(call)
+            reply = self.router.send(call)[0] if is_latest else self._cache.read(call)
         except PynoriError as error:
             self._explain_embed(error)
             raise
@@ -232,8 +202,7 @@ class ServerBackend(Backend):
             return super().ask_all_stamped(questions, is_latest)
         multi_get = self._multi_get(list(map(self._call_for, questions)), {"Headers": {STAMP_FIELD: "true"}})
         multi_get = msgspec.structs.replace(multi_get, is_optional=True)
-        confirming = self._confirming_for(is_latest)
-        response, _ = self.router.send(multi_get, is_balanced=not (is_latest or confirming), fields=confirming)
+        response, _ = self.router.send(multi_get, is_balanced=not is_latest)
         if response.status != 200:
             raise RouteNotFound("a proxy does not pass /multi_get")
         replies = _inner_replies(response)
@@ -244,7 +213,7 @@ class ServerBackend(Backend):
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
         body = msgspec.json.encode({"Queries": [msgspec.Raw(query.body) for query in queries]})
         call = Call("POST", database_path(self.name, "/queries/snapshots"), body, self._options.timeout_ms)
-        return str(self.router.send(call, fields=self._confirming_for(is_latest))[0].json()["Id"])
+        return str(self.router.send(call)[0].json()["Id"])
 
     def ask_held(self, moment_id: str, query: Query) -> bytes:
         path = database_path(self.name, "/queries/snapshots/query", {"id": moment_id})
@@ -254,17 +223,16 @@ class ServerBackend(Backend):
         self._send("POST", "/queries/snapshots/release", id=moment_id)
 
     def ask_latest(self, question: Question) -> bytes:
-        return _body_of(self.router.send(self._call_for(question), fields=self._confirming)[0])
+        return _body_of(self.router.send(self._call_for(question))[0])
 
     def await_replicas(self) -> None:
         writes.await_replicas(self.router, self.name)
 
-    def _ask(self, calls: list[Call], confirming: dict[str, str] | None) -> list[bytes]:
+    def _ask(self, calls: list[Call]) -> list[bytes]:
         """Send read requests, several of them as one multi_get, and return the bodies of their responses."""
         if len(calls) == 1:
-            reply = self.router.send(calls[0], fields=confirming)[0] if confirming else self._cache.read(calls[0])
-            return [_body_of(reply)]
-        reply, _ = self.router.send(self._multi_get(calls, {}), is_balanced=not confirming, fields=confirming)
+            return [_body_of(self._cache.read(calls[0]))]
+        reply, _ = self.router.send(self._multi_get(calls, {}), is_balanced=True)
         return list(map(_body_of, _inner_replies(reply)))
 
     def _multi_get(self, calls: list[Call], members: dict[str, Any]) -> Call:
@@ -309,7 +277,6 @@ class ServerBackend(Backend):
             skip,
             limit,
             newest_first,
-            self._balances_scans,
             requires_all=not self._options.allow_partial,
         )
 
@@ -334,8 +301,7 @@ class ServerBackend(Backend):
         return self._unique.write(transaction, partial(self._write, transaction))
 
     def stage(self, transaction: BulkTransaction) -> None:
-        if not self._options.cluster_wide:
-            transaction.staged = self._stager.stage(transaction)
+        transaction.staged = self._stager.stage(transaction)
 
     @property
     def has_one_writer(self) -> bool:
@@ -355,19 +321,8 @@ class ServerBackend(Backend):
         finally:
             self._cache.note_change()
 
-    @property
-    def is_cluster_wide(self) -> bool:
-        return self._options.cluster_wide and not self.router.is_strong
-
-    def coordinated(self) -> Backend:
-        if self.router.is_strong or len(self.router.nodes) == 1:
-            return self
-        view = copy(self)
-        view._options = msgspec.structs.replace(self._options, cluster_wide=True)
-        view._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX}
-        view._balances_scans = False
-        view.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
-        return view
+    def require_one_order(self, purpose: str) -> None:
+        self.router.refuse_multi_master(purpose, asks_node=not self.router.is_strong)
 
     def new_write_id(self) -> str:
         return writes.new_write_id()
@@ -389,9 +344,7 @@ class ServerBackend(Backend):
         try:
             if not (commands or checks or guards):
                 return []
-            if self._options.cluster_wide:
-                results = self._write_cluster_wide(commands, checks, marks, guards)
-            elif type(transaction) is BulkTransaction:
+            if type(transaction) is BulkTransaction:
                 body = transaction.staged or encode_puts(transaction)
                 results = writes.write(self.router, self.name, commands, checks, marks, bulk=body)
             else:
@@ -408,18 +361,6 @@ class ServerBackend(Backend):
             self._cache.note_change()
         return results[len(results) - len(transaction.commands) :]
 
-    def _write_cluster_wide(
-        self, given: Sequence[Command], checks: dict[str, str], marks: str, guards: Guards | None
-    ) -> list[ReceivedResult]:
-        """Write by consensus."""
-        if self.router.is_strong:  # Its members agree on every commit.
-            with suppress(writes.NotStrong):
-                return writes.write(self.router, self.name, given, checks, marks, guards, needs_strong=True)
-        from pynori.client import cluster_wide
-
-        commands = list(map(self._with_numbered_id, given))
-        return cluster_wide.write(self.router, self.name, commands, checks, marks, guards)
-
     def take_precedence(self, request: PrecedenceRequest) -> str:
         path = database_path(self.name, "/bulk_docs/precedence")
         try:
@@ -432,25 +373,14 @@ class ServerBackend(Backend):
     def end_precedence(self, id: str) -> None:
         self._send("DELETE", "/bulk_docs/precedence", id=id.partition(" ")[0])  # Shards append their stamps.
 
-    def _with_numbered_id(self, command: Command) -> Command:
-        """Complete an id that ends with a slash.
-
-        A node would number it, but a cluster-wide write needs the whole id.
-        """
-        if command.body is None or not command.id.endswith("/"):
-            return command
-        return msgspec.structs.replace(command, id=self.new_ids(command.id, 1)[0], expected="")
-
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
         """Add amounts to fields of a document with a patch script, which the server runs atomically.
 
-        The base class's method takes over for cluster-wide writes, unique fields, and values that a script cannot add
+        The base class's method takes over for reserved unique fields, and for values that a script cannot add
         exactly (9e15 is just below 2**53).
         """
-        if self._options.cluster_wide:
-            return super().increment(id, collection, amounts)
         values: dict[str, Any] = {"collection": folded(collection), "write": writes.new_write_id()}
         script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
         for number, amount in enumerate(amounts):

@@ -40,6 +40,7 @@ from pynori.errors import (
 from pynori.letters import to_lower
 from pynori.runtime.net.address import SERVER, Address, parse_database_address
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.reporting.commands import format_group_command
 
 _NOT_ALLOWED = (Forbidden.status, Unauthenticated.status, TooManyFailures.status)
 _CLUSTER_SUFFIX = ".cluster"  # of the file with the id, which stands beside the one with the addresses
@@ -58,11 +59,20 @@ class Topology(msgspec.Struct, rename="pascal"):
     shards: list[ListedShard] = []
     consistency: str = ""
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
+    is_multi_master: bool = False
     cluster_id: str = ""
 
     @property
     def is_strong(self) -> bool:
         return self.consistency == "Strong"
+
+
+def multi_master_error(purpose: str, name: str) -> InvalidArgument:
+    """Return the refusal of something that needs one order of writes."""
+    return InvalidArgument(
+        f"{purpose} needs a strong database, but '{name}' is eventually consistent on several nodes. To convert it, "
+        f"run: {format_group_command('consistency', name, 'strong')}"
+    )
 
 
 def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
@@ -163,12 +173,8 @@ class Discovery:
         topology = self._ask_within(node, timeout_ms)
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
-        is_strong = topology.is_strong or bool(topology.shards)
-        if self._options.consistency == "strong" and len(topology.nodes) > 1 and not is_strong:
-            raise InvalidArgument(
-                f"consistency='strong' needs a strong database, but '{self._name}' is eventually consistent on "
-                f"{len(topology.nodes)} nodes. Convert it with `pynori database consistency`."
-            )
+        if self._options.consistency == "strong" and topology.is_multi_master:
+            raise multi_master_error("consistency='strong'", self._name)
         if self._options.key is not None:
             reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
             if reply.status != 200:

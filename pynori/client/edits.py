@@ -35,7 +35,7 @@ class ServerEdits:
         if self._are_refused or router.is_sharded:
             return False
         nodes = router.nodes
-        return router.is_strong or (len(nodes) == 1 and nodes[0].ticket != "" and not router.options.has_strong_writes)
+        return router.is_strong or (len(nodes) == 1 and nodes[0].ticket != "" and not router.options.wait_for_replicas)
 
     def send(self, edit: Edit) -> Edited | None:
         """Implement `Backend.edit`."""

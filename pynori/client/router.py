@@ -29,7 +29,7 @@ from pynori import limits
 from pynori.api.options import Options, ReadBalance
 from pynori.api.tracing import is_tracing, traced_request
 from pynori.client.abandoned import AbandonedWrite, tells_outcome
-from pynori.client.discovery import Discovery, Topology, not_reachable
+from pynori.client.discovery import Discovery, Topology, multi_master_error, not_reachable
 from pynori.client.hello import is_of_server
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
@@ -84,6 +84,7 @@ class Router:
         self._shards: ShardTable | None = None
         self._name = name
         self.is_strong = False  # by the latest topology or ticket
+        self._is_multi_master = False
         self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
         self.options = options
         self.timeout_ms = options.timeout_ms
@@ -218,6 +219,13 @@ class Router:
             self._refresh(node)
         return None
 
+    def refuse_multi_master(self, purpose: str, asks_node: bool = False) -> None:
+        """Raise InvalidArgument if the database is multi-master. With `asks_node`, the known topology is not enough."""
+        if asks_node or self._is_multi_master:
+            self.send(self._statistics)  # Its response brings a changed topology.
+        if self._is_multi_master:
+            raise multi_master_error(purpose, self._name)
+
     def _refresh(self, node: Node) -> None:
         topology = self._discovery.ask(node)
         if topology.etag >= self._topology_etag:
@@ -302,6 +310,7 @@ class Router:
             self.nodes, self._topology_etag = nodes, topology.etag
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong or bool(topology.shards)
+            self._is_multi_master = topology.is_multi_master
             self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None

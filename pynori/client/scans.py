@@ -58,7 +58,6 @@ def begin_scan(
     skip: int,
     limit: int | None,
     newest_first: bool,
-    may_balance: bool = True,
     requires_all: bool = False,
 ) -> Scan[Document]:
     """Start the scan that the arguments of `Database.scan` ask for."""
@@ -75,7 +74,7 @@ def begin_scan(
     path = request.path
     if requires_all:
         path += ("&" if "?" in path else "?") + urlencode({REQUIRE_ALL_KEY: collection or ALL_COLLECTIONS})
-    reply, _ = router.send(Call("GET", path, streams=True), is_balanced=may_balance and not running_transactions.get())
+    reply, _ = router.send(Call("GET", path, streams=True), is_balanced=not running_transactions.get())
     if reply.pieces is None:
         raise reply.error()
     texts = streamed_results(reply.pieces)

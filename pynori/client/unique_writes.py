@@ -1,7 +1,7 @@
 """Decides whether the writes of a client can leave unique rules to the database's writer, or have to reserve values.
 
 The client first assumes that they can. Each write says in its *marks* what it has assumed, and a node refuses it if
-that is not enough. The client then reads the rules again. A database without rules, or with one writer, thus needs no
+that is not enough. The client then reads the rules again. A database without rules, or without shards, thus needs no
 further request.
 """
 
@@ -47,7 +47,8 @@ class UniqueWrites:
 
     def read_rules(self) -> list[UniqueRule]:
         state = self._read_state()
-        self._duties = Duties() if state.has_one_writer else Duties(state.rules, "-".join([WRITER_MARK, *state.marks]))
+        marks = "-".join([WRITER_MARK, *state.marks])
+        self._duties = Duties(state.rules, marks) if state.needs_reservations else Duties()
         return state.rules
 
     def forget_rules(self) -> None:

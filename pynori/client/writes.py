@@ -102,7 +102,7 @@ class BulkBody:
 
 
 class NotStrong(Exception):
-    """Raised in place of sending a write with `needs_strong`, if the database may be eventually consistent by now."""
+    """Raised in place of a write that cannot wait for replicas, if the database may be multi-master by now."""
 
 
 class OtherResult(ReceivedResult, frozen=True):
@@ -138,15 +138,13 @@ def write(
     checks: dict[str, str] | None = None,
     unique: str = "",
     guards: Guards | None = None,
-    needs_strong: bool = False,
     bulk: BulkBody | None = None,
 ) -> list[ReceivedResult]:
     """Write the commands as one transaction, exactly once, and return their results.
 
     `checks` maps the ids of documents that must be unchanged to their change vectors; a result for them may precede the
-    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY. With
-    `needs_strong`, each attempt has a request id that only a strong database accepts. `bulk` has the commands and
-    checks in encoded form, and allows results that have only an id.
+    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY. `bulk` has
+    the commands and checks in encoded form, and allows results that have only an id.
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
@@ -156,7 +154,7 @@ def write(
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
     commands: list[Any] = _make_recognizable(given, read_ids) if bulk is None else list(given)
     known_versions = router.known_versions()
-    send = partial(_send, router, database, checks, guards, unique, needs_strong)
+    send = partial(_send, router, database, checks, guards, unique)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
     can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -176,7 +174,7 @@ def write(
 
 def post(router: Router, database: str, route: str, body: bytes, wait_ms: int, read: Read[T]) -> T:
     """As `write`, for another route that takes a request id. `read` gives the result for its response."""
-    needs_strong = router.options.has_strong_writes  # These routes neither wait for replicas nor ask the cluster.
+    needs_strong = bool(router.options.wait_for_replicas)  # These routes do not wait for replicas.
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
             reply, node = _post_once(router, database, route, [], body, wait_ms, "", needs_strong)
@@ -384,7 +382,6 @@ def _send(
     checks: dict[str, str] | None,
     guards: Guards | None,
     unique: str,
-    needs_strong: bool,
     bulk: BulkBody | None,
     commands: list[Command],
 ) -> list[ReceivedResult]:
@@ -403,9 +400,7 @@ def _send(
     if wait_ms:
         query_parts.append(_replicas_query(router))
     query_parts.append(f"{PATIENCE_KEY}={patience_ms(router)}")
-    reply, node = _post_once(
-        router, database, "/bulk_docs", query_parts, body, wait_ms, document_id, needs_strong, bulk
-    )
+    reply, node = _post_once(router, database, "/bulk_docs", query_parts, body, wait_ms, document_id, False, bulk)
     return _results(router, node, reply)
 
 
@@ -432,6 +427,9 @@ def _post_once(
         ticket = router.ticket_of(node, document_id) if expired_count < limits.WRITE_TRIES_MAX else ""
         if needs_strong and not (router.is_sharded or is_strong_ticket(ticket)):
             raise NotStrong
+        if router.options.consistency == "strong" and not is_strong_ticket(ticket):
+            # A write with the ticket of a strong database fails if that has been converted meanwhile.
+            router.refuse_multi_master("consistency='strong'")
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*query_parts, f"{QUERY_KEY}={id}"] if id else query_parts)
         target = f"{path}?{query}"

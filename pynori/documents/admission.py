@@ -445,11 +445,9 @@ class WriteAdmission:
             if not (write := self._gated_writes.popleft()).done():
                 write.set_exception(OutcomeNotKnown(f"the write may or may not be stored: {reason}"))
 
-    async def submit_checked(
-        self, batch: Batch, has_precedence: bool, check: Callable[[], object]
-    ) -> list[CommandResult]:
+    async def submit_checked(self, batch: Batch, check: Callable[[], object]) -> list[CommandResult]:
         """Write a batch, unless `check` raises an error. It is called when the batch has nothing more to wait for."""
-        entry = self._precedence.enter_if_blocked(batch) if self._precedence.entries and not has_precedence else None
+        entry = self._precedence.enter_if_blocked(batch) if self._precedence.entries else None
         try:
             if entry is not None:
                 await self._precedence.wait(entry)

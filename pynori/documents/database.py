@@ -610,9 +610,12 @@ class Database:
         self._writer.exempt_versions_before(ticks)
 
     @with_our_errors
-    def enforce_unique(self, rules: Sequence[UniqueRule]) -> None:
-        """Check all later batches against these rules. The next one waits until a new rule's documents are read."""
-        self._writer.enforce_unique(encode_rules(rules))
+    def enforce_unique(self, rules: Sequence[UniqueRule], are_suspended: bool = False) -> None:
+        """Check all later batches against these rules. The next one waits until a new rule's documents are read.
+
+        Rules that `are_suspended` refuse every new value, because another instance may be taking it.
+        """
+        self._writer.enforce_unique(encode_rules(rules, are_suspended))
         self.unique_rules = tuple(rules)
 
     @with_our_errors

@@ -92,7 +92,7 @@ class UniqueState(msgspec.Struct, frozen=True, rename="pascal"):
 
     rules: list[UniqueRule]
     marks: list[str]  # the `unique_mark` of each index whose name is like a declaration's
-    has_one_writer: bool  # No other instance or shard takes writes, so a client need not reserve values.
+    needs_reservations: bool  # No writer sees the documents of all shards, so a client has to reserve values.
 
 
 class PossibleOwners(msgspec.Struct, rename="pascal"):
@@ -163,11 +163,12 @@ def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     return None
 
 
-def encode_rules(rules: Iterable[UniqueRule]) -> bytes:
+def encode_rules(rules: Iterable[UniqueRule], are_suspended: bool = False) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
     from pynori_core.documents import key_of
 
+    suspension = {"IsSuspended": True} if are_suspended else {}
     by_collection: dict[str, list[dict[str, Any]]] = {}
     for rule in rules:
-        by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer())
+        by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | suspension)
     return msgspec.json.encode(by_collection) if by_collection else b""

@@ -21,17 +21,11 @@ READ_CONSISTENCY_FIELD = "Pynori-Read-Consistency"  # "stale" lets a member of a
 # With this header field set to "true", ids that end in the database's separator are taken literally. Only a final "/"
 # or "|" asks for a number.
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
-# A request with this header field names a shard, and is refused unless this node serves that shard for all nodes.
-# A request with this header field and value is served only after all cluster-wide transactions that came before it.
-KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
 # If a query has this header field, so has its response, with a value that is equal for queries of the same documents.
 STAMP_FIELD = "Pynori-Snapshot-Stamp"
 # The id of the cluster that a request is meant for. A node of another cluster acts as if it lacked the database.
 CLUSTER_FIELD = "Pynori-Cluster"
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
-# A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
-CHECKED_MODE = "ClusterWideChecked"
-SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for the outcome of its first request
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
 STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body
 IDS_ONLY_KEY = "idsonly"  # the URL parameter of a batch whose client needs only the ids and the last result

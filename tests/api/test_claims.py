@@ -19,9 +19,9 @@ def test_processes_claim_each_job_once(place: str, tmp_path: Path, request: pyte
     assert sum(claims.run(address, 3, 90)) == 90
 
 
-def test_cluster_wide_writes_hold_across_nodes(nodes: list[str]) -> None:  # noqa: F811
+def test_claims_hold_across_nodes(nodes: list[str]) -> None:  # noqa: F811
     address = f"{nodes[0]}/{next(NAMES)}"
-    with pynori.open(address, cluster_wide=True) as first, pynori.open(address, cluster_wide=True) as second:
+    with pynori.open(address) as first, pynori.open(address) as second:
         wait_until(lambda: len(second.backend.router.nodes) == 3)
         second.backend.router.nodes.reverse()
         handles = [db.collection(claims.Job) for db in (first, second)]

@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-import pynori
 from pynori.api import connected, expiries
 from pynori.documents.guards import PrecedenceRequest
 from tests.waiting import wait_until
@@ -33,12 +32,6 @@ def put_hold(db, hours_left, id="seats/hold"):
 @pytest.mark.parametrize("is_held", READS.values(), ids=READS)
 def test_a_seat_is_not_sold_both_before_and_after_its_hold_expires(late_first_sweep, db, is_held):
     check_one_sale(db, is_held)
-
-
-@pytest.mark.parametrize("is_held", READS.values(), ids=READS)
-def test_nor_is_it_with_cluster_wide_writes(late_first_sweep, url, is_held):
-    with pynori.open(url, cluster_wide=True) as db:
-        check_one_sale(db, is_held)
 
 
 def check_one_sale(db, is_held):

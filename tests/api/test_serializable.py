@@ -40,7 +40,7 @@ def test_generated_transactions_have_a_serial_order(db):
     assert find_anomalies(db, SEED, ROUND_COUNT) == []
 
 
-@pytest.mark.parametrize("options", [{"cluster_wide": True}, {"allow_stale": True, "cache": "aggressive"}])
+@pytest.mark.parametrize("options", [{"allow_stale": True, "cache": "aggressive"}])
 def test_no_option_weakens_the_serial_order(url, options):
     with pynori.open(url, **options) as db:
         assert find_anomalies(db, SEED, ROUND_COUNT) == []
@@ -171,8 +171,7 @@ def test_a_function_that_outdates_its_own_query_gives_up(memory):
     assert len(memory) == 10
 
 
-@pytest.mark.parametrize("cluster_wide", [False, True])
-def test_a_commit_respects_a_unique_field_that_is_declared_while_it_confirms(url, monkeypatch, cluster_wide):
+def test_a_commit_respects_a_unique_field_that_is_declared_while_it_confirms(url, monkeypatch):
     confirm = serializable.Committer._confirm_query
 
     def take_the_value():
@@ -190,7 +189,7 @@ def test_a_commit_respects_a_unique_field_that_is_declared_while_it_confirms(url
         session.put({"number": 7}, id="seats/1")
 
     monkeypatch.setattr(serializable.Committer, "_confirm_query", confirm_late)
-    with pynori.open(url, cluster_wide=cluster_wide) as db, pytest.raises(DuplicateValue):
+    with pynori.open(url) as db, pytest.raises(DuplicateValue):
         db.transaction(function)
 
 

@@ -80,7 +80,7 @@ def test_a_rule_binds_every_request(server, url, sent):
 
 
 def test_cluster_wide_and_ordinary_writes_never_share_a_value(server, url):
-    with pynori.open(url) as db, pynori.open(url, cluster_wide=True) as strong:
+    with pynori.open(url) as db:
         users = db.collection("Users", unique=["email"])
 
         def take(number):
@@ -90,7 +90,7 @@ def test_cluster_wide_and_ordinary_writes_never_share_a_value(server, url):
                 if number % 3 == 0:
                     send(server, db, "POST", "/bulk_docs", batch)
                 else:
-                    (strong if number % 3 == 1 else db).put(f"users/{number}", user)
+                    db.put(f"users/{number}", user)
 
         with ThreadPoolExecutor(6) as pool:
             list(pool.map(take, range(150)))

@@ -28,13 +28,13 @@ OTHER_ID = "notes/2"
 TIME = datetime(2020, 1, 1, tzinfo=UTC)
 
 
-@pytest.fixture(params=["held", "joined", "server", "cluster-wide"])
+@pytest.fixture(params=["held", "joined", "server"])
 def db(request, tmp_path):
     with ExitStack() as stack:
         location = tmp_path / "db" if request.param in ("held", "joined") else request.getfixturevalue("url")
         if request.param == "joined":
             stack.enter_context(pynori.open(location))
-        yield stack.enter_context(pynori.open(location, cluster_wide=request.param == "cluster-wide"))
+        yield stack.enter_context(pynori.open(location))
 
 
 @pytest.fixture(params=["interrupted", "cancelled"])

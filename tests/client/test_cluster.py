@@ -1,18 +1,16 @@
 """The client before three nodes, each behind a relay: discovery, failover, balance, cache, and lost answers."""
 
 import os
-import threading
 from pathlib import Path
 
 import pytest
 
 import pynori
 from pynori import errors
-from pynori.replication.outgoing import OutgoingLink
 from tests.api.relay import Relay
 from tests.client.databases import call, has, made_on
 from tests.embed.test_fork import in_child
-from tests.waiting import until, wait_until
+from tests.waiting import wait_until
 
 
 def test_discovery(relays: list[Relay], dead_url: str, tmp_path: Path) -> None:
@@ -193,36 +191,6 @@ def test_the_child_of_a_fork_has_its_own_ids(relays: list[Relay]) -> None:
         assert rows.put({}) == "rows/2-A"
         assert in_child(lambda: rows.put({"by": os.getpid()})) == 0
         assert rows.put({}) == "rows/3-A" and len(rows) == 4
-
-
-@pytest.mark.usefixtures("late_first_sweep")
-def test_a_lagging_node_does_not_renew_a_document_whose_unique_value_was_taken(relays, monkeypatch) -> None:
-    a, b, _ = relays
-    url = made_on(a, "AB")
-    is_held = threading.Event()
-    send = OutgoingLink._send
-
-    async def send_when_released(link, *arguments):
-        await until(lambda: not is_held.is_set(), 120)
-        await send(link, *arguments)
-
-    monkeypatch.setattr(OutgoingLink, "_send", send_when_released)
-    with pynori.open(url) as taker, pynori.open(url) as renewer:
-        taker.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
-        users_on_a = taker.collection("Users", unique=["email"])
-        users_on_b = renewer.collection("Users", unique=["email"])
-        users_on_a.put({"email": "x"}, id="users/old", ttl=-60)
-        wait_until(lambda: has(b, taker, b"users/old"))
-        version = renewer.backend.read_latest("users/old").change_vector
-        router = renewer.backend.router
-        router.nodes = sorted(router.nodes, key=lambda node: node.url != b.url)
-        is_held.set()
-        try:
-            users_on_a.put({"email": "x"}, id="users/new")
-            with pytest.raises((errors.DuplicateValue, errors.ConcurrencyError)):
-                users_on_b.put({"email": "x"}, id="users/old", ttl=3_600, expected_change_vector=version)
-        finally:
-            is_held.clear()
 
 
 def test_only_large_loads_are_confirmed_with_a_304(relays: list[Relay]) -> None:

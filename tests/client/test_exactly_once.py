@@ -130,11 +130,6 @@ def test_an_upsert_whose_response_is_lost_counts_once(relays: list[Relay], lost:
         assert a.count(b"/bulk_docs/upsert") >= 2
 
 
-def test_a_cluster_wide_insert_takes_a_key_that_asks_for_an_identity(relays: list[Relay]) -> None:
-    with pynori.open(made_on(relays[0], "A"), cluster_wide=True) as db:
-        assert db.collection("Users").insert({}, id="guests|") == "guests/1"
-
-
 @pytest.mark.parametrize("lost", ["request", "answer"])
 def test_an_edit_whose_response_is_lost_counts_once(relays: list[Relay], lost: str) -> None:
     a = relays[0]

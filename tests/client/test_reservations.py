@@ -9,8 +9,8 @@ import pynori
 from pynori import errors, limits
 from pynori.client import reservations, unique_checks
 from pynori.runtime.time.clock import SystemClock
-from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.testing.server import LocalServer
+from tests.api.contract.conftest import NAMES, create_sharded
 
 TIMEOUT_S = 60
 LATE_S = (limits.UNIQUE_LEASE_TIMEOUTS + 1) * TIMEOUT_S
@@ -24,22 +24,21 @@ class LateClock(SystemClock):
         return super().monotonic_ms() + LATE_S * 1_000
 
 
-@pytest.fixture(autouse=True)
-def several_writers(monkeypatch):
-    """Have clients reserve values on a single server too, with no check by its writer."""
-    monkeypatch.setattr("pynori.documents.database.Database.enforce_unique", lambda database, rules: None)
-    monkeypatch.setattr(DatabaseUniqueRules, "has_one_writer", False)
-
-
 @pytest.fixture(scope="module")
 def local_server():
     with LocalServer() as server:
         yield server
 
 
+@pytest.fixture
+def address(local_server):
+    """Of a sharded database, whose clients reserve unique values."""
+    return create_sharded(local_server.url, next(NAMES))
+
+
 @pytest.mark.parametrize("has_rival", [False, True])
-def test_a_lease_that_has_ended_is_renewed_unless_a_rival_has_taken_the_value(local_server, monkeypatch, has_rival):
-    with local_server.database() as name, pynori.open(f"{local_server.url}/{name}", timeout=TIMEOUT_S) as db:
+def test_a_lease_that_has_ended_is_renewed_unless_a_rival_has_taken_the_value(address, monkeypatch, has_rival):
+    with pynori.open(address, timeout=TIMEOUT_S) as db:
         users = db.collection("Users", unique=["email"])
         check = unique_checks.check
 
@@ -58,14 +57,9 @@ def test_a_lease_that_has_ended_is_renewed_unless_a_rival_has_taken_the_value(lo
             users.put({"email": "ada@example.com"})
 
 
-@pytest.mark.parametrize("is_taker_cluster_wide", [False, True])
 @pytest.mark.parametrize("release", ["delete", "update"])
-def test_a_value_of_a_cluster_wide_write_can_be_given_up(local_server, is_taker_cluster_wide, release):
-    with (
-        local_server.database() as name,
-        pynori.open(f"{local_server.url}/{name}", cluster_wide=True) as db,
-        pynori.open(f"{local_server.url}/{name}", cluster_wide=is_taker_cluster_wide) as other,
-    ):
+def test_a_reserved_value_can_be_given_up(address, release):
+    with pynori.open(address) as db, pynori.open(address) as other:
         users = db.collection("Users", unique=["email"])
         takers = other.collection("Users", unique=["email"])
         id = users.put({"email": "ada@example.com"})

@@ -4,7 +4,8 @@ import asyncio
 import json
 import random
 import shutil
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
@@ -16,8 +17,8 @@ from pynori.documents.revisions import history, is_deletion
 from pynori.replication import purges
 from pynori.replication.outgoing import OutgoingLink
 from pynori.server.parts.completeness import Completeness
+from tests.cluster.checked_writes import open_at, write_at
 from tests.cluster.cluster_of_nodes import run
-from tests.cluster.test_checked_transactions import open_at
 from tests.http.conftest import Api
 from tests.replication.test_links import content, database, has, is_accepted, is_linked, pair, put
 from tests.waiting import until
@@ -61,14 +62,6 @@ def versions_of(node, id):
 
 def authors_of(node, id):
     return sorted(version["by"] if version else "deletion" for version in versions_of(node, id).values())
-
-
-async def write_at(node, write):
-    def call():
-        with open_at(node) as db:
-            return write(db)
-
-    return await asyncio.to_thread(call)
 
 
 @pytest.mark.parametrize(
@@ -766,17 +759,15 @@ def test_every_acknowledged_write_is_in_a_final_version(tmp_path, seed, ordinary
         for id in ids:
             await put(rand.choice(nodes), id, tokens=[], **{"@metadata": {"@collection": "Lists"}})
         await converge(nodes)
-        with ExitStack() as stack:
-            clients = {node: stack.enter_context(await asyncio.to_thread(open_at, node)) for node in nodes}
-            for token in range(60):
-                node, id = rand.choice(nodes), rand.choice(ids)
-                pause(rand.choice(nodes), rand.random() < 0.5)
-                with suppress(errors.DocumentConflict, errors.ConcurrencyError):
-                    if rand.random() < ordinary_share:
-                        await append_ordinary(node, id, token)
-                    else:
-                        await asyncio.to_thread(append_cluster_wide, clients[node], id, token)
-                    acknowledged[id].add(token)
+        for token in range(60):
+            node, id = rand.choice(nodes), rand.choice(ids)
+            pause(rand.choice(nodes), rand.random() < 0.5)
+            with suppress(errors.DocumentConflict, errors.ConcurrencyError):
+                if rand.random() < ordinary_share:
+                    await append_ordinary(node, id, token)
+                else:
+                    await write_at(node, partial(append_cluster_wide, id=id, token=token))
+                acknowledged[id].add(token)
         await converge(nodes)
         for id in ids:
             versions = versions_of(nodes[0], id)

@@ -6,9 +6,8 @@ import shutil
 
 import pytest
 
-import pynori
+from pynori.cluster.model import strong
 from pynori.cluster.model.hand_over import Terms
-from pynori.errors import OutcomeNotKnown
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.cluster.test_checked_transactions import GOLDEN
@@ -19,6 +18,8 @@ from tests.cluster.test_checked_versions import (
     replication_of,
 )
 from tests.cluster.test_unfilled_instances import api_of, opened_on, put, start_with_a_document
+from tests.sharding.databases import EVENTUAL, Db, Refused
+from tests.sharding.databases import put as put_command
 from tests.waiting import until
 
 SHARDED = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
@@ -162,12 +163,13 @@ def test_a_pending_removal_elsewhere_does_not_choose_the_folder_to_remove(tmp_pa
 
 def test_a_write_that_the_deletion_overtakes_is_not_called_committed(tmp_path):
     def write(url):
-        with pynori.open(url, cluster_wide=True, topology_cache=False) as db:
-            db.put("users/2", {})
+        Db(url, "db").save(put_command("users/2", {}), TransactionMode="ClusterWide")
 
     async def steps(cluster):
         node = await cluster.add()
-        await node.server.databases.create({"DatabaseName": "db"}, 1)
+        await node.server.databases.create({"DatabaseName": "db", "Settings": {strong.SETTING: strong.STRONG}}, 1)
+        await node.state.records.update("db", lambda record: record.update(Settings=EVENTUAL))
+        await until(lambda: node.server.databases.find("db").strong is None)
         propose_on = node.state.transactions.propose_on
 
         async def propose_and_delete(*arguments):
@@ -176,8 +178,8 @@ def test_a_write_that_the_deletion_overtakes_is_not_called_committed(tmp_path):
             return index
 
         node.state.transactions.propose_on = propose_and_delete
-        with pytest.raises(OutcomeNotKnown, match="deleted meanwhile"):
-            await asyncio.to_thread(write, f"http://127.0.0.1:{node.port}/db")
+        with pytest.raises(Refused, match="deleted meanwhile"):
+            await asyncio.to_thread(write, f"http://127.0.0.1:{node.port}")
 
     run(tmp_path, steps)
 

@@ -16,8 +16,6 @@ from tests.http.conftest import Api
 from tests.replication.test_links import put
 from tests.waiting import until
 
-LATEST = {"Known-Raft-Index": "latest"}
-
 
 def api_of(node):
     return Api(node.server, node.listener)

@@ -8,11 +8,13 @@ import pytest
 
 from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
+from pynori.cluster.model import database_topology, records
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.raft.types import EntryKind, Membership
 from pynori.errors import StorageFailed
 from pynori.protocol.hello import PROTOCOL
 from pynori.upgrade.cluster.commands import stored_commands
-from tests.compat.make_logs import apply_log
+from tests.compat.make_logs import GROUP, PROPOSER, apply_log
 
 LOGS = json.loads((Path(__file__).parent / "logs" / "0.4.0.json").read_text())
 
@@ -44,6 +46,23 @@ def test_a_new_entry_has_the_present_meaning_whatever_the_level(story):
 
     assert outcome(effects[-1]) == outcome(high) != outcome(low)
     assert not any("cluster level" in step["changes"] for step in effects)
+
+
+@pytest.mark.parametrize(("protocol", "instances"), [(None, ["A", "B"]), (PROTOCOL, ["A"])])
+def test_only_a_new_entry_delays_the_second_copy_of_a_database_without_a_consistency(protocol, instances):
+    def command(name, version, /, **fields):
+        return EntryKind.NORMAL, msgspec.msgpack.encode(
+            [PROPOSER, 1, 0, name, version, fields, *filter(None, [protocol])]
+        )
+
+    record = records.new_record({"DatabaseName": "db"}, ["A"], (GROUP, "TRANSACTIONS"))
+    grown = database_topology.add(Topology.of_record(record), "B")
+    entries = [
+        *entries_of("two spellings below level 5", protocol)[:2],  # They make a cluster of A and B.
+        command("database.create", 2, record=record, factor=1, candidates=["A"], away=[]),
+        command("database.topology", 1, name="db", topology=grown.stored, expected_index=4),
+    ]
+    assert records.instances(apply_log(entries)[-1]["changes"]["records db"]) == instances
 
 
 def test_a_command_that_is_no_longer_proposed_counts_only_in_a_stored_entry():

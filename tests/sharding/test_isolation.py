@@ -23,9 +23,9 @@ def shared(request, cluster):
         yield database
 
 
-@pytest.fixture(params=[False, True], ids=["ordinary", "cluster_wide"])
-def client(request, shared):
-    with pynori.open(f"{shared.url}/{shared.name}", cluster_wide=request.param) as db:
+@pytest.fixture
+def client(shared):
+    with pynori.open(f"{shared.url}/{shared.name}") as db:
         yield db
 
 

@@ -434,17 +434,6 @@ def test_a_successor_knows_that_its_source_may_have_dropped_receipts(cluster, ac
         assert receipts.may_have_evicted(snapshot)
 
 
-def test_a_request_id_that_was_void_before_a_shard_got_its_log_stays_void(cluster):
-    db, (id,) = create(cluster, "B")
-    body = {"Commands": [put(id, {})], "TransactionMode": "ClusterWide"}
-    query = {"raft-request-id": "late"}
-    assert db.send("POST", "/bulk_docs", body, settle="true", **query).status == 409
-    db.ask("PUT", "/admin/databases/node", name=f"{NAME}$0", node="C")
-    advance_until(cluster, lambda: len(cluster.leader.state.sharded.get(NAME).shards[0].members) == 2)
-    assert db.send("POST", "/bulk_docs", body, **query).status >= 400
-    assert db.load(id) is None
-
-
 @pytest.mark.parametrize("members", [("B", "C"), ("BCA", "CAB")], ids=["one copy", "three copies"])
 @pytest.mark.parametrize(
     ("step", "value_index", "is_stored"),

@@ -8,12 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from pynori_core.documents import id_bucket
 
-import pynori
-from pynori.client import cluster_wide
-from pynori.client.writes import check_commands
-from pynori.cluster.model.sharding import BUCKET_COUNT
 from pynori.documents.wire import TICKET_FIELD
 from tests.sharding.databases import EVENTUAL, Refused, put
 from tests.sharding.test_backups import back_up, exported, restored
@@ -166,18 +161,6 @@ def test_a_repeated_cluster_wide_batch_is_applied_once_also_after_a_resharding(c
         for reply in map(send, cluster.nodes * 3):
             assert reply.status == 201 or "the write is stored" in reply.json["Message"]
         assert db.ask("GET", "/stats")["CountOfDocuments"] == 1
-
-
-def test_a_cluster_wide_batch_is_settled_by_the_shard_that_has_committed_it(cluster, db):
-    """After so many checks, the server does not see the id by which the client chooses a node."""
-    id = db.id_in(1 if id_bucket("") < BUCKET_COUNT // 2 else 0)
-    checks = {f"{'missing' * 60}/{number}": "" for number in range(200)}
-    body = {"Commands": [*check_commands(checks, None), put(id, {})], "TransactionMode": "ClusterWideChecked"}
-    query = {"raft-request-id": "many checks"}
-    with pynori.open(f"{db.url}/{db.name}") as client:
-        router = client.connected.backend.router
-        router.send(cluster_wide._Batch(router, db.name, json.dumps(body).encode(), id).call(query))
-    assert db.ask("POST", "/bulk_docs", body, settle="true", **query)["Results"][0]["@id"] == id
 
 
 def test_uploads_that_span_a_switch_are_stored_or_their_request_ids_are_void(db):

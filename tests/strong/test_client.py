@@ -46,7 +46,7 @@ def on_all(clients, work):
 
 def test_consistency_strong_refuses_only_replicas_that_are_not_strong(cluster, tmp_path):
     first = cluster.nodes[0]
-    with cluster.database(0, 3) as replicated, pytest.raises(InvalidArgument, match="eventually consistent on 3"):
+    with cluster.database(0, 3) as replicated, pytest.raises(InvalidArgument, match="eventually consistent"):
         pynori.open(f"{first.url}/{replicated.name}", topology_cache=False, consistency="strong")
     with cluster.database() as single:
         for address in (tmp_path, f"{first.url}/{single.name}", f"{first.url}/created"):
@@ -84,16 +84,17 @@ def test_transactions_on_all_nodes_are_serializable(clients, scans):
     assert sorted(job.count for job in clients[0].collection(Job).scan()) == list(range(18))
 
 
-def test_a_cluster_wide_client_follows_conversions(cluster, db):
+def test_a_strong_client_writes_nothing_while_its_database_is_multi_master(cluster, db):
     with client_of(cluster.nodes[1], db, cluster_wide=True) as client:
-        for mode in ("Strong", "Eventual", "Strong"):
-            convert(db, mode)
-            id = client.collection(Job).put(Job(mode))
-            if mode == "Eventual":  # The client has written to the first member, and another one may lag.
-                wait_until(lambda id=id: db.through(cluster.nodes[1]).load(id))
-            stored = db.through(cluster.nodes[1]).load(id)
-            assert ("RAFT:" in stored["@metadata"]["@change-vector"]) == (mode == "Eventual")
-            assert client.backend.is_cluster_wide == (mode == "Eventual")
+        jobs = client.collection(Job)
+        id = jobs.put(Job("before"))
+        convert(db, "Eventual")
+        for write in (partial(jobs.put, Job("meanwhile")), partial(jobs.increment, id, count=1)):
+            with pytest.raises(pynori.errors.InvalidArgument, match=f"pynori database consistency {db.name} strong"):
+                write()
+        convert(db, "Strong")
+        jobs.put(Job("after"))
+        assert sorted((job.name, job.count) for job in jobs) == [("after", 0), ("before", 0)]
 
 
 @contextmanager
@@ -134,8 +135,8 @@ def test_increments_are_applied_once_while_the_leader_freezes_dies_and_restarts(
         follower = next(node for node in own_cluster.nodes if node is not leader)
         with ExitStack() as stack:
             works = []
-            for node, is_cluster_wide in ((leader, False), (follower, False), (leader, True)):
-                client = stack.enter_context(client_of(node, database, cluster_wide=is_cluster_wide))
+            for node in (leader, follower, leader):
+                client = stack.enter_context(client_of(node, database))
                 works.append(lambda client=client: client.collection(Job).increment("jobs/1", count=1))
             if fault == signal.SIGTERM:  # A planned stop fails no request, even one without an id.
                 patch = {"Type": "PATCH", "Id": "jobs/1", "Patch": {"Script": "this.count += 1;"}}

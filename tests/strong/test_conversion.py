@@ -7,7 +7,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from pynori.documents.wire import CHECKED_MODE
 from tests.sharding.databases import Refused, put
 from tests.strong.clusters import STRONG
 from tests.strong.conversions import ask_for, assert_members_equal, convert, status_of, wait_for_members, wait_for_mode
@@ -61,7 +60,7 @@ def convert_under_load(cluster, database):
         return save
 
     writers = [saving(node, tag) for node, tag in zip(cluster.nodes, cluster.tags, strict=True)]
-    writers += [saving(cluster.nodes[1], mode, TransactionMode=mode) for mode in ("ClusterWide", CHECKED_MODE)]
+    writers.append(saving(cluster.nodes[1], "ClusterWide", TransactionMode="ClusterWide"))
     readers = [lambda _, node=node: database.through(node).load("A/0") for node in cluster.nodes]
     with repeating(*writers, *readers) as advance:
         for mode in ("Strong", "Eventual", "Strong"):

@@ -7,6 +7,7 @@ from pynori.server import health
 from tests.robustness.simulation import requests
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
 from tests.robustness.simulation.stories import Exchange
+from tests.sharding.databases import EVENTUAL
 from tests.strong.clusters import STRONG
 
 
@@ -67,7 +68,7 @@ def test_a_name_is_not_reused_while_its_only_instance_may_take_writes(cluster, i
     cut_off(cluster, holder)
     delete(cluster)
     with pytest.raises(OperationFailed, match="node C may still take writes"):
-        create(cluster, "A", NAME.upper(), settings={})
+        create(cluster, "A", NAME.upper(), settings=EVENTUAL)
     with pytest.raises(OperationFailed, match="node C may still take writes"):
         cluster.run(
             cluster.leader.sharding.changes.create({"DatabaseName": NAME, "Sharding": {"Shards": {"0": {}}}}, 1)
@@ -94,7 +95,7 @@ def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(cluste
 
 @pytest.mark.parametrize("hard", [False, True])
 def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster, hard):
-    create(cluster, "BC", settings={})
+    create(cluster, "BC", settings=EVENTUAL)
     cut_off(cluster, cluster.nodes[2])
     cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
     create(cluster, "A")
@@ -115,7 +116,7 @@ def test_a_minority_does_not_keep_a_name(cluster):
 
 
 def test_a_node_that_is_cut_off_is_unready_only_if_it_refuses_requests(cluster):
-    create(cluster, "ABC", "eventual", settings={})
+    create(cluster, "ABC", "eventual", settings=EVENTUAL)
     create(cluster, "C", "only")
     create(cluster, "AB", "witnessed")
     cut_off(cluster, cluster.nodes[2])

@@ -9,14 +9,12 @@ import pytest
 import pynori
 from pynori.http.core import barriers
 from pynori.http.strong import forwarding, rotation
-from pynori.limits import MIB
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.sharding.databases import Db, Refused, put
 from tests.strong.clusters import PYTHON_CLIENT, STRONG
 from tests.strong.conversions import ask_for, convert
-from tests.strong.test_receipts import save
 from tests.strong.test_requests import put_value, save_cluster_wide
 from tests.waiting import until
 
@@ -148,11 +146,6 @@ def convert_before(monkeypatch, node, owner, step):
     monkeypatch.setattr(f"{owner}.{step}", delay_once)
 
 
-def put_with_own_client(node):
-    with pynori.open(f"{node.server.url}/db", cluster_wide=True) as db:
-        db.put("things/1", {})
-
-
 def put_in_batch(node):
     save_cluster_wide(through(node), put("things/1", {}))
 
@@ -164,7 +157,6 @@ def put_with_value(node):
 @pytest.mark.parametrize(
     ("write", "owner", "step"),
     [
-        (put_with_own_client, "pynori.documents.admission.WriteAdmission", "submit"),
         (put_in_batch, "pynori.documents.admission.WriteAdmission", "_validate_with_latest"),
         (put_with_value, "pynori.strong.turns.Turns", "give_way_to_readers"),
     ],
@@ -179,6 +171,22 @@ def test_a_cluster_wide_write_that_a_conversion_overtakes_goes_through_the_clust
         await asyncio.to_thread(write, nodes[0])
         await until(lambda: instances[0].database.head("things/1"))
         assert "RAFT" in instances[0].database.head("things/1").change_vector
+
+    run(tmp_path, steps)
+
+
+def test_the_write_of_a_strong_client_that_a_conversion_overtakes_is_refused(tmp_path, monkeypatch):
+    def write(node):
+        with pynori.open(f"{node.server.url}/db", consistency="strong") as db:
+            db.put("things/1", {})
+
+    async def steps(cluster):
+        nodes, instances = await create(cluster, STRONG)
+        await instances[0].database.put("things/0", b"{}")
+        convert_before(monkeypatch, nodes[0], "pynori.documents.admission.WriteAdmission", "submit")
+        with pytest.raises(pynori.errors.InvalidArgument, match="needs a strong database"):
+            await asyncio.to_thread(write, nodes[0])
+        assert not any(instance.database.head("things/1") for instance in instances)
 
     run(tmp_path, steps)
 
@@ -218,26 +226,6 @@ def test_a_save_that_a_conversion_overtakes_waits_for_its_replicas(tmp_path, mon
         path = "/bulk_docs?waitForReplicasTimeout=00:00:00.1&numberOfReplicasToWaitFor=5"
         with pytest.raises(Refused, match="wait_expired"):
             await asyncio.to_thread(through(nodes[0]).ask, "POST", path, {"Commands": [put("things/1", {})]})
-
-    run(tmp_path, steps)
-
-
-def test_a_batch_whose_receipt_is_evicted_is_not_settled_as_never_committed(tmp_path):
-    async def steps(cluster):
-        (node,) = await cluster.of(1)
-        await node.server.databases.create({"DatabaseName": "db", "Settings": STRONG}, 1)
-
-        def send(query):
-            body = {"Commands": [put("others/1", {})], "TransactionMode": "ClusterWide"}
-            return asyncio.to_thread(through(node).ask, "POST", f"/bulk_docs?raft-request-id={query}", body)
-
-        await send("sent")
-        with pytest.raises(Refused, match="request_id_expired"):
-            await send("lost&settle=true")
-        for number in range(35):
-            await save(node.server.databases.find("db"), number, MIB)
-        with pytest.raises(Refused, match="outcome_not_known"):
-            await send("sent&settle=true")
 
     run(tmp_path, steps)
 

@@ -18,6 +18,7 @@ import pynori
 from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from pynori.cluster.consensus.store import SMALL_TABLES
+from pynori.documents.unique_rules import UniqueRule
 from pynori.drill.launcher import LaunchedServer
 from pynori.runtime.system.host import DiskUsage
 from pynori.upgrade.cli import plan
@@ -281,6 +282,14 @@ def test_replicas_that_will_become_strong_are_named_with_the_step_that_prevents_
     tables = tables_with(Topology={"Members": [*members]}, Settings={"Replication.Consistency": setting})
     advice = "".join(advice_for_earlier_release(tables))
     assert ("pynori database consistency Shop eventual" in advice) is is_named
+
+
+def test_a_unique_rule_of_a_multi_master_database_is_named_with_the_conversion() -> None:
+    rule = UniqueRule("Users", (("email",),))
+    settings = {"Replication.Consistency": "Eventual"}
+    tables = tables_with(Topology={"Members": ["A", "B"]}, Settings=settings, Indexes={rule.name: rule.definition()})
+    [advice] = advice_for_earlier_release(tables)
+    assert rule.name in advice and "pynori database consistency Shop strong" in advice
 
 
 def test_tasks_that_send_or_store_data_in_the_clear_get_advice() -> None:

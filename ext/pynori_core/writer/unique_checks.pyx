@@ -133,6 +133,8 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
         code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection, item.etag, &owners)
         if code != OK:
             return code
+        if owners.live_count == 0 and is_suspended(&rule):
+            return refuse_suspended(&rule, failure)
         if owners.expired_key_size == 0:
             return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
         code = expired_delete(writer, owners.expired_key, owners.expired_key_size)
@@ -149,6 +151,16 @@ cdef int refuse_unbuilt(Writer* writer, const BlittableValue* rule, CommandFailu
     failure.detail.offset = REFUSAL_UNBUILT
     unique_retry_if_due(writer)
     return E_BUSY
+
+
+cdef int refuse_suspended(const BlittableValue* rule, CommandFailure* failure) noexcept nogil:
+    cdef BlittableValue name = member_of(rule, b"Name")
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    blittable_string(&name, &text, &size)
+    error_set(&failure.detail, E_INVALID, b"the rule '%.*s' takes no new values while the database is multi-master. "
+              b"Run: pynori database consistency NAME strong", shown_size(text, size), text)
+    return E_INVALID
 
 
 cdef int unique_refuse(const BlittableValue* rule, const BlittableValue* taker, const Owners* owners, Output* results,

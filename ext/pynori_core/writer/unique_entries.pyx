@@ -15,7 +15,7 @@ from pynori_core.base cimport E_NOT_FOUND, OK, Output, atomic_load32, atomic_loa
 from pynori_core.documents cimport (
     COLLECTION_NAME_SIZE_MAX, ID_KEY_SIZE_MAX, TICKS_MAX, CollectionRecord, Item, collection_read, identifier_key,
 )
-from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_get
+from pynori_core.encoding cimport BLITTABLE_TRUE, BlittableValue, blittable_count, blittable_get
 from pynori_core.trees cimport PUT_UPSERT, Cursor, Tree, cursor_init, cursor_next, cursor_seek, tree_delete, tree_put
 
 cdef enum:                             # sizes of the beginnings of an EntryKey
@@ -123,6 +123,11 @@ cdef bint is_set_aside(const Writer* writer, uint64_t rule_id) noexcept nogil:
     return False
 
 
+cdef inline bint is_suspended(const BlittableValue* rule) noexcept nogil:
+    """Return whether other writers take writes too, so that this one cannot tell whether a value is free."""
+    return member_of(rule, b"IsSuspended").type == BLITTABLE_TRUE
+
+
 cdef inline bint are_same_bytes(const Output* first, const Output* second) noexcept nogil:
     return first.size == second.size and not memcmp(first.data, second.data, first.size)
 
@@ -224,6 +229,8 @@ cdef int entry_replace(Writer* writer, const Subject* subject, const BlittableVa
     if code == OK and holds == HOLDS_VALUE:
         code = entry_add(&writer.tables.database, rule, new_value, subject.key, subject.key_size, is_suspect)
         is_suspect[0] |= is_set_aside(writer, rule_id_of(rule))
+        # A conflict must remain resolvable, since the conversion that resumes the rule waits for that.
+        is_suspect[0] |= is_suspended(rule) and not subject.conflicted
         writer.unique.has_taken_value = True
     return code
 

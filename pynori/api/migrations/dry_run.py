@@ -90,7 +90,7 @@ class DryRun:
         }
         self._database = database
         self._rules = known_rules(database)  # with those that the rehearsed renames would add
-        self._overlay = _Overlay(database.coordinated())
+        self._overlay = _Overlay(database)
 
     def rehearse(self, migration: Migration, record: Record, progress: Progress) -> MigrationReport:
         """Report on the part of a migration that its record does not show as done."""

@@ -98,13 +98,13 @@ class Lease:
         index = self._order.index(self._migration)
         return {"position": position, "after": key_of(self._order[index - 1]) if index else ""}
 
-    def commit(self, transaction: Transaction, through: Connected | None = None, **fields: Any) -> None:
+    def commit(self, transaction: Transaction, **fields: Any) -> None:
         """Write a transaction together with new values for some fields of the record. Raises ConcurrencyError."""
         fields.setdefault("lease_ms", _bound_lease(_RENEWALS_PER_LEASE * (_now_ms() - self._changed_ms)))
         record = replace(self.record, **fields)
         transaction.add(record.to_command(self.id, self.change_vector))
         with next_transaction():
-            written = (through or self._database).write(transaction)[-1]
+            written = self._database.write(transaction)[-1]
         self._adopt(record, written.change_vector)
 
     @property

@@ -113,7 +113,6 @@ class Runner:
         self.report = MigrationReport(migration.name, migration.collection)
         self.has_run = False
         self._database = database
-        self._coordinated = database.coordinated()
         self._migration = migration
         self._progress = progress
         self._documents = documents
@@ -121,13 +120,14 @@ class Runner:
         # A function of `Collection.migrate` without a step may write to the database, even to its own document.
         self._is_supervised = documents is None or self._has_step
         self._freezer = Freezer()
-        self._lease = Lease(self._coordinated, migration, order)
-        self._source = Source(self._coordinated, skips_conflicts=documents is not None)
+        self._lease = Lease(self._database, migration, order)
+        self._source = Source(self._database, skips_conflicts=documents is not None)
         self._step_count_max = limits.MIGRATION_STEP_DOCUMENTS
         self._step_count = self._step_count_max
 
     def run(self) -> None:
         """Return when the migration has finished, whoever has done the work."""
+        self._database.backend.require_one_order("a migration")
         try:
             while not self._lease.record.finished and self._lease.acquire():
                 self.has_run = True
@@ -146,6 +146,7 @@ class Runner:
         self.report.total_count = self.report.done_count + backlog.count
         done_steps = 0
         while not self._lease.record.finished:
+            self._database.backend.require_one_order("a migration")
             self._run_step(backlog)
             done_steps += 1
             if done_steps % _STEPS_PER_TRIM == 0:
@@ -162,7 +163,7 @@ class Runner:
         return LapseCheck(self._migration, known_rules(self._database))
 
     def _run_step(self, backlog: Backlog) -> None:
-        backend = self._coordinated.backend
+        backend = self._database.backend
         precedence = Precedence(backend, is_nested=False)
         for number in range(1, limits.UPDATE_TRIES_MAX + 1):
             keys = backlog.peek(self._step_count, backend.batch_size_bytes)
@@ -239,9 +240,7 @@ class Runner:
         except LimitExceeded:
             if len(attempt.keys) > 1:
                 return False
-            if self._is_supervised or self._coordinated is self._database:
-                raise
-            self._commit_attempt(backlog, attempt, precedence.id, self._database)  # It is too large for consensus.
+            raise
         return True
 
     def _visit(self, keys: list[str], attempt: _Attempt) -> None:
@@ -264,11 +263,9 @@ class Runner:
         """Raise ConcurrencyError if an attempt has read something outdated, which may be why it has failed."""
         checks = attempt.workspace.read_versions() if self._is_supervised else {}
         checks[self._lease.id] = self._lease.change_vector
-        self._coordinated.backend.write(attempt.guard(Transaction((), checks), ""))
+        self._database.backend.write(attempt.guard(Transaction((), checks), ""))
 
-    def _commit_attempt(
-        self, backlog: Backlog, attempt: _Attempt, precedence_id: str, through: Connected | None = None
-    ) -> None:
+    def _commit_attempt(self, backlog: Backlog, attempt: _Attempt, precedence_id: str) -> None:
         workspace = attempt.workspace
         self._lapse_check.check(workspace)
         transaction = workspace.to_transaction()
@@ -276,7 +273,7 @@ class Runner:
             transaction.checks = {}
         attempt.guard(transaction, precedence_id)
         marks = (self._lease.record.marks or self._lease.token) if workspace.has_marks else ""
-        self._commit(transaction, backlog, attempt.keys, workspace.changed_count, through, marks=marks)
+        self._commit(transaction, backlog, attempt.keys, workspace.changed_count, marks=marks)
         self.report.created_count += workspace.created_count
         self.report.deleted_count += workspace.deleted_count
 
@@ -286,7 +283,6 @@ class Runner:
         backlog: Backlog,
         keys: list[str],
         changed_count: int,
-        through: Connected | None = None,
         **fields: Any,
     ) -> None:
         """Write a transaction, and record with it that the first keys of the backlog are done."""
@@ -296,7 +292,7 @@ class Runner:
             fields["runner"] = ""
             fields["function"] = self._lease.fingerprints()
         last = keys[-1] if keys else record.last
-        self._lease.commit(transaction, through, last=last, changed=record.changed + changed_count, **fields)
+        self._lease.commit(transaction, last=last, changed=record.changed + changed_count, **fields)
         backlog.advance(len(keys))
         self.report.done_count += len(keys)
         self.report.changed_count += changed_count
@@ -305,9 +301,9 @@ class Runner:
         """Remove the marks and the state of a finished migration. Any number of callers may do that at once."""
         prefix = f"{MARKS_PREFIX}{self._lease.record.marks}/"
         last_id = ""
-        while marks := list(self._coordinated.backend.scan(prefix, None, last_id, 0, CANDIDATES_MAX, False)):
+        while marks := list(self._database.backend.scan(prefix, None, last_id, 0, CANDIDATES_MAX, False)):
             with next_transaction():
-                self._coordinated.write(Transaction(Command(mark.id, None) for mark in marks))
+                self._database.write(Transaction(Command(mark.id, None) for mark in marks))
             last_id = marks[-1].id
         with suppress(ConcurrencyError):
             self._lease.commit(Transaction(), marks="")

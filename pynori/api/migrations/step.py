@@ -129,14 +129,14 @@ class MigrationStep:
             raise InvalidArgument(f"ids are case-insensitive, so '{id}' cannot move to '{new_id}'")
         if target is source and folded(collection) == folded(source.collection):
             return source.id
-        if target is source and not self._workspace.source.database.backend.is_cluster_wide:
+        if target is source:
             if stored is not None:
                 earlier = [name for name in document.metadata.get(FORMER_COLLECTIONS, ()) if name != stored.collection]
                 document.metadata[FORMER_COLLECTIONS] = [*earlier, stored.collection]
         elif has_extensions:
             raise InvalidArgument(
                 f"document '{id}' cannot move, because its attachments, counters or time series would be lost. They "
-                "follow only a document that keeps its id, in a database that is strong or has one node."
+                "follow only a document that keeps its id."
             )
         else:
             self.delete(id)

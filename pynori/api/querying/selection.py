@@ -213,9 +213,8 @@ class Selection(Generic[T]):
             conditions += tuple(self._scope.begin(documents))
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
-        is_for_write = writes or (self._scope is not None and options.cluster_wide)
         guards = documents.database.query_guards() if self._scope is None else self._scope.query_guards
-        matching = Matching(documents, condition, options, includes, is_for_write, guards, self._query.shard_context)
+        matching = Matching(documents, condition, options, includes, writes, guards, self._query.shard_context)
         matching.skips_invalid = self._query.skips_invalid
         matching.needs_known_class = writes and tests_subclass(condition, documents.root, documents.model.shapes)
         return matching
@@ -544,7 +543,7 @@ class Selection(Generic[T]):
             and not may_be_shared
             and matching.at_one_moment(matching.certain) is ALWAYS
         )
-        if is_everything and not database.options.has_strong_writes:
+        if is_everything and not database.options.wait_for_replicas:
             _, request = Lookup(ALWAYS).request(self._documents.name, database.options, True, self._query.shard_context)
             delete_all = partial(database.backend.operations.change_matching, request.body, False)
             return Shield(database.backend.write_order).run(delete_all)

@@ -1,8 +1,7 @@
 """Computes the counts and aggregates of a selection.
 
 Each comes from the cheapest source that gives what the objects would: an index, a scan within the database
-(`reports.py`), or the objects themselves (`aggregates.py`). A transaction whose database cannot guard queries always
-reads the objects, and its commit checks their versions.
+(`reports.py`), or the objects themselves (`aggregates.py`).
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import shapes
 from pynori.api.querying import bounds, ordering
 from pynori.api.querying.aggregates import Avg, Grouping, Groups, Max, Min, Sum
-from pynori.api.querying.conditions import Among, Not
+from pynori.api.querying.conditions import Among, Condition, Not
 from pynori.api.querying.criteria import Criteria, Scope
 from pynori.api.querying.fields import as_field
 from pynori.api.querying.functions import Function
@@ -42,8 +41,14 @@ class Summary:
     ) -> None:
         self._root = root
         self._criteria = criteria
-        self._new_matching = new_matching
+        self._make_matching = new_matching
         self._scope = scope
+
+    def _new_matching(self, *more: Condition) -> Matching[Any]:
+        """Begin a summary. In a transaction, the guards of its queries stand for the versions of its documents."""
+        if self._scope is not None and self._scope.guards_reads and self._scope.query_guards is not None:
+            self._scope.query_guards.replace_versions()
+        return self._make_matching(*more)
 
     def exists(self) -> bool:
         matching = self._new_matching()
@@ -53,8 +58,6 @@ class Summary:
 
     def count(self) -> int:
         matching = self._new_matching()
-        if self._needs_versions():
-            return self._summarize(matching, partial(self._rows, matching), lambda rows: sum(1 for _ in rows))
         total = max(0, matching.count() - self._criteria.offset)
         return total if self._criteria.limit is None else min(total, self._criteria.limit)
 
@@ -73,7 +76,7 @@ class Summary:
         path = grouping.columns[_RESULT]
         matching = self._new_matching()
         if (
-            not self._needs_objects()
+            not self._criteria.is_paged
             and isinstance(path, FieldPath)
             and (totals := matching.at_one_moment(partial(_indexed_totals, matching, path)))
         ):
@@ -86,7 +89,7 @@ class Summary:
         grouping = Grouping(self._root, (), {_RESULT: aggregate})
         path = grouping.columns[_RESULT]
         is_irregular = not isinstance(path, FieldPath) or path.is_list or path.is_fanned_out or path.is_untyped
-        if is_irregular or self._needs_objects():
+        if is_irregular or self._criteria.is_paged:
             return self.groups(grouping)[0][_RESULT]
         assert isinstance(path, FieldPath)
         matching = self._new_matching(Not(Among(path, [None])))
@@ -97,7 +100,7 @@ class Summary:
 
     def _aggregate(self, matching: Matching[Any], grouping: Grouping) -> list[dict[str, Any]]:
         """Return the rows of a grouping of the matches within `limit` and `offset`."""
-        groups = None if self._needs_objects() else scanned_groups(matching, grouping)
+        groups = None if self._criteria.is_paged else scanned_groups(matching, grouping)
         if groups is None:
             find_rows = partial(self._rows, matching)
             groups = self._summarize(matching, find_rows, lambda rows: _groups_of(grouping, rows))
@@ -110,38 +113,14 @@ class Summary:
             return ordering.page(matching, criteria.order, criteria.offset, criteria.limit)
         return matching.stream()
 
-    def _needs_objects(self) -> bool:
-        return self._criteria.is_paged or self._needs_versions()
-
-    def _needs_versions(self) -> bool:
-        """Return whether the version of each document that the result covers has to be guarded."""
-        guards = self._scope.query_guards if self._scope is not None and self._scope.guards_reads else None
-        return guards is not None and not guards.replace_versions()
-
     def _summarize(
         self,
         matching: Matching[Any],
         find_rows: Callable[[], Iterable[Row[Any]]],
         summarize: Callable[[Iterator[Row[Any]]], Result],
     ) -> Result:
-        """Compute a result from rows of one moment. Where that is needed, the commit checks their versions."""
-        is_guarded = self._needs_versions()
-        versions: dict[str, str] = {}
-
-        def noted(row: Row[Any]) -> Row[Any]:
-            versions[row.stored.id] = row.stored.change_vector
-            return row
-
-        def read() -> Result:
-            versions.clear()
-            return summarize(map(noted, find_rows()) if is_guarded else iter(find_rows()))
-
-        try:
-            return matching.at_one_moment(read)
-        finally:  # a transaction may also act on an error that a value has caused
-            if self._scope is not None:
-                for id, change_vector in versions.items():
-                    self._scope.guard(id, change_vector)
+        """Compute a result from rows of one moment."""
+        return matching.at_one_moment(lambda: summarize(iter(find_rows())))
 
 
 def _groups_of(grouping: Grouping, rows: Iterable[Row[Any]]) -> Groups:

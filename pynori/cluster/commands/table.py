@@ -109,7 +109,6 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("compare_exchange.transact", 3, transactions.transact),
         Command("compare_exchange.transact", 4, transactions.transact_on_bases),
         Command("compare_exchange.decide", 1, pending_commits.decide),
-        Command("compare_exchange.void", 1, transactions.void),
         Command("compare_exchange.applied", 2, transactions.applied),
         Command("compare_exchange.count_from", 1, transactions.count_from),
         Command("compare_exchange.expire", 1, compare_exchange.expire),

@@ -21,7 +21,6 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.compare_exchange import (
     GUARD_PREFIX,
     TRANSACTIONS,
-    VOIDED,
     Basis,
     CheckedVersions,
     DocumentCommand,
@@ -79,11 +78,6 @@ def _transactions_after(view: View, record: Record, index: int) -> list[Transact
     """Return the transactions of a group after a raft index, in their order."""
     stored = view.values_from(TRANSACTIONS, f"{group_id(record)}/", transaction_place(record, index + 1))
     return sorted(map(read_transaction, stored), key=lambda transaction: transaction.index)
-
-
-def void(view: View, fields: Fields, index: int) -> int:
-    """Occupy a transaction's request id, so that the transaction is never applied. It is wrapped in `once`."""
-    return VOIDED
 
 
 def transact(view: View, fields: Fields, index: int) -> None:

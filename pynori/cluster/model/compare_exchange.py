@@ -42,7 +42,6 @@ GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 _TRANSACTION_ENTRY = re.compile(r"(RAFT|TRXN):([0-9]{1,20})-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
 POSITION = "cluster transactions"  # of a database: the raft index of the last transaction that it has applied
-VOIDED = 1  # the result under the request id of a transaction that is never applied
 # Large tables of the state, see TABLES.md.
 VALUES = "compare_exchange"
 EXPIRY = "compare_exchange_expiry"

@@ -94,6 +94,11 @@ def is_strong(record: Mapping[str, Any]) -> bool:
     return record.get(FIELD) is not None
 
 
+def is_multi_master(record: Mapping[str, Any]) -> bool:
+    """Return whether several instances take writes without agreeing on them."""
+    return len(Topology.of_record(record).instances) > 1 and not is_strong(record)
+
+
 def mode_of(record: Mapping[str, Any]) -> str:
     """Return the consistency that a database has now, as operators see it."""
     if is_strong(record) or (sharding.is_numbered(record) and not sharding.Shard.of(record).awaits_log):

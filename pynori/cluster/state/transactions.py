@@ -4,9 +4,6 @@ A cluster-wide transaction changes compare-exchange values and documents togethe
 state changes the values at once, but only stores the document commands. Each instance of the database reads those
 (`oldest`), writes the documents, and reports how far it has come (`applied`).
 
-A caller that got no result, for example after a timeout, does not know whether its transaction has committed. It can
-ask `settle` with the same request id. That either finds the commit, or *voids* the id so that a late proposal fails.
-
 `cluster/model/compare_exchange.py` defines the stored forms.
 """
 
@@ -20,7 +17,6 @@ import msgspec
 from pynori.cluster.commands import requests
 from pynori.cluster.model.compare_exchange import (
     TRANSACTIONS,
-    VOIDED,
     Basis,
     Transaction,
     check_key,
@@ -29,7 +25,7 @@ from pynori.cluster.model.compare_exchange import (
 )
 from pynori.cluster.model.records import group_id
 from pynori.cluster.state.replica import Replica
-from pynori.errors import OutcomeNotKnown, RequestIdExpired, StorageFailed
+from pynori.errors import OutcomeNotKnown, StorageFailed
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.time.clock import Clock, wire_ticks
 
@@ -67,35 +63,23 @@ class ClusterWideTransactions:
     ) -> int:
         """Have a transaction agreed on unless one of its bases is outdated, and return its raft index.
 
-        Raises: RaftConcurrency if a basis is outdated; RequestIdExpired after `settle`; OutcomeNotKnown.
+        Raises: RaftConcurrency if a basis is outdated; OutcomeNotKnown.
         """
         fields = self._fields(db, changes, documents, guarded) | {"bases": msgspec.to_builtins(bases)}
         try:
-            return _index_unless_voided(
-                *await self._replica.propose_under(request, "compare_exchange.transact", fields, 4)
-            )
+            index, _ = await self._replica.propose_under(request, "compare_exchange.transact", fields, 4)
         except StorageFailed as error:  # The disk of a node that is alone may have the entry.
             raise OutcomeNotKnown(f"it is not known whether the transaction is committed: {error}") from error
-
-    async def settle(self, request: str) -> int:
-        """Resolve a transaction whose outcome is not known, by its request id.
-
-        If it was committed, return its raft index. Otherwise make sure that it never will be, and raise
-        RequestIdExpired.
-        """
-        return _index_unless_voided(*await self._replica.propose_under(request, "compare_exchange.void", {}))
+        return index
 
     def knows(self, request: str) -> bool:
-        """Return whether the cluster has committed or voided a request id, as far as this node knows."""
+        """Return whether the cluster has committed a request id, as far as this node knows."""
         return bool(request) and requests.read_note(self._replica.store.get(requests.TABLE, request)) is not None
 
     def index_of(self, request: str) -> int:
         """Return the raft index of the transaction with a request id, or 0 if this node knows of none."""
         note = requests.read_note(self._replica.store.get(requests.TABLE, request)) if request else None
-        if note is None:
-            return 0
-        index, result = note
-        return 0 if result == VOIDED else index
+        return 0 if note is None else note[0]
 
     def _fields(
         self, db: str, changes: list[dict[str, Any]], documents: list[dict[str, Any]], guarded: bool
@@ -131,9 +115,3 @@ class ClusterWideTransactions:
         """Tell the cluster that this node's instance has applied the transactions up to the raft index `until`."""
         fields = {"database": db, "node": self._replica.node_tag, "until": until}
         await self._replica.driver.propose("compare_exchange.applied", fields, 2)
-
-
-def _index_unless_voided(index: int, result: object) -> int:
-    if result == VOIDED:
-        raise RequestIdExpired("the transaction with this raft-request-id was not committed, and never will be")
-    return index

@@ -34,7 +34,6 @@ from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance, together
-from pynori.sharding.surveys import Confirm
 
 HOLD_CALL: Final = "hold"
 END_HOLD_CALL: Final = "end hold"
@@ -50,7 +49,6 @@ class Trial:
 
     batch: Batch
     writes: Writes
-    locks_all: bool = False  # They guard queries, which a write of any document may outdate. Never on a shard.
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +71,12 @@ class Agreement:
         self._hold_id = ""
         self._holders: list[Instance | None] = []  # None is this instance of an unsharded database
 
-    async def commit_checked(
-        self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None, propose: Propose
-    ) -> int:
+    async def commit_checked(self, ids: Sequence[str], make_trial: MakeTrial, propose: Propose) -> int:
         """Commit a transaction that the writer of each instance accepts, and return its raft index.
 
         `ids` has the id of each command. The caller applies the transaction, and then calls `end_holds`.
         """
-        return await self._propose_until_current(partial(self.hold, ids, make_trial, confirm), propose)
+        return await self._propose_until_current(partial(self._hold, ids, make_trial), propose)
 
     async def _propose_until_current(self, hold: Callable[[], Awaitable[list[Basis]]], propose: Propose) -> int:
         """Hold the documents and propose the transaction, again while the cluster finds a basis outdated."""
@@ -96,7 +92,7 @@ class Agreement:
                     raise
         raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
 
-    async def hold(self, ids: Sequence[str], make_trial: MakeTrial, confirm: Confirm | None) -> list[Basis]:
+    async def _hold(self, ids: Sequence[str], make_trial: MakeTrial) -> list[Basis]:
         """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
         self._renew_hold_id()
         bases = []
@@ -106,8 +102,6 @@ class Agreement:
                 holder, check = await self._hold_share(share.shard, trial)
                 self._holders.append(holder)
                 bases.append(self._basis(holder, check, [ids[position] for position in share.positions]))
-            if confirm is not None:
-                await confirm(self._hold_id.encode())
         except PynoriError:
             await self.end_holds(0)
             raise
@@ -126,14 +120,11 @@ class Agreement:
         return holder, msgspec.convert(check, Check)
 
     async def _hold_here(self, index: int, trial: Trial) -> Check:
-        """Hold all documents for a transaction with a new unique value, since any of them could take that meanwhile.
-
-        With several writers that would not be enough, and clients reserve the value instead.
-        """
+        """Hold all documents for a transaction with a new unique value, since any of them could take that meanwhile."""
         holds = self._opened.holds
         unique = self._opened.unique
-        if trial.locks_all or not (unique.has_one_writer and unique.apply_to(trial.batch)):
-            return await holds.take(self._hold_id, index, trial.batch, trial.writes, trial.locks_all)
+        if not (unique.has_one_writer and unique.apply_to(trial.batch)):
+            return await holds.take(self._hold_id, index, trial.batch, trial.writes)
         copy = await gil.run(self._is_long, partial(select_commands, trial.batch, list(range(len(trial.batch)))))
         check = await holds.take(self._hold_id, index, copy, trial.writes)
         if not holds.takes_unique_value(self._hold_id):
@@ -187,7 +178,7 @@ class Agreement:
 
         if has_rules:
             ids = [write["id"] for write in proposal.documents]
-            return await self.commit_checked(ids, make_trial, None, check_and_propose)
+            return await self.commit_checked(ids, make_trial, check_and_propose)
         return await self._propose_until_current(self._begin_without_trial, check_and_propose)
 
     async def _begin_without_trial(self) -> list[Basis]:

@@ -11,7 +11,6 @@ import msgspec
 from pynori_core.base import JsonError, bytes_of
 from pynori_core.encoding import ArrayFramer
 
-from pynori.documents.wire import CHECKED_MODE
 from pynori.errors import (
     BadRequest,
     InvalidArgument,
@@ -34,7 +33,7 @@ class CommandList(msgspec.Struct, rename="pascal"):
 
     @property
     def is_cluster_wide(self) -> bool:
-        return self.transaction_mode in ("ClusterWide", CHECKED_MODE)
+        return self.transaction_mode == "ClusterWide"
 
 
 class NameList(msgspec.Struct, rename="pascal"):
@@ -91,6 +90,6 @@ def parse(body: bytes) -> CommandList:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     if len(batch.commands) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
-    if batch.transaction_mode not in (None, "SingleNode", "ClusterWide", CHECKED_MODE):
+    if batch.transaction_mode not in (None, "SingleNode", "ClusterWide"):
         raise BadRequest(f"'TransactionMode' must be SingleNode or ClusterWide, got '{batch.transaction_mode[:40]}'")
     return batch

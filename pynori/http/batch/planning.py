@@ -20,7 +20,6 @@ from pynori.documents.database import Batch, Database
 from pynori.documents.guards import GUARDS_COMMAND, Guards
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
-from pynori.documents.wire import CHECKED_MODE
 from pynori.errors import InvalidArgument, LimitExceeded, with_our_errors
 from pynori.http.batch.command_list import CommandList, parse
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, GuardReads, Patching, Put, Step
@@ -34,7 +33,6 @@ from pynori.limits import BATCH_COMMANDS_MAX
 class BatchKind(Enum):
     """How a parsed batch is written."""
 
-    CHECKED = auto()  # It is checked like an ordinary one, and then the cluster agrees on it.
     CLUSTER_WIDE = auto()  # The cluster agrees on it, under the guards of its documents.
     IDENTITIES = auto()  # Some of its ids need numbers from the cluster first.
     ORDINARY = auto()
@@ -45,7 +43,7 @@ class ParsedBatch(msgspec.Struct, frozen=True):
 
     commands: list[AnyCommand]
     kind: BatchKind
-    deletes_prefix: bool = False  # Planning then reads the ids with that prefix. It is not set for cluster-wide kinds.
+    deletes_prefix: bool = False  # Planning then reads the ids with that prefix. It is not set for a cluster-wide one.
     guards: Guards | None = None
 
     @property
@@ -75,8 +73,6 @@ def classify(batch: CommandList) -> ParsedBatch:
     if commands and isinstance(commands[0], GuardReads):
         return _classify_guarded(batch, commands[0].guards)
     if batch.is_cluster_wide:
-        if batch.transaction_mode == CHECKED_MODE:
-            return ParsedBatch(commands, BatchKind.CHECKED)
         _refuse_only_collection(commands)
         return ParsedBatch(commands, BatchKind.CLUSTER_WIDE)
     kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
@@ -85,8 +81,6 @@ def classify(batch: CommandList) -> ParsedBatch:
 
 def _classify_guarded(batch: CommandList, guards: Guards) -> ParsedBatch:
     commands = batch.commands[1:]
-    if batch.transaction_mode == CHECKED_MODE:
-        return ParsedBatch(commands, BatchKind.CHECKED, guards=guards)
     writes = commands[1:] if commands and isinstance(commands[0], CheckReads) else commands
     if batch.is_cluster_wide or any(map(_needs_preparing, writes)):
         raise InvalidArgument(f"a batch with '{GUARDS_COMMAND}' cannot patch, delete by prefix or be ClusterWide")

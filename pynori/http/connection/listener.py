@@ -29,7 +29,6 @@ from pynori_core.net import Network
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.sharding import ShardMap
 from pynori.config import Settings
-from pynori.documents.wire import LATEST_INDEX
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.network import create_network, network_families
@@ -48,7 +47,6 @@ from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settl
 from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
-from pynori.http.handlers.confirmed_reads import run_confirmed
 from pynori.http.routes import ROUTES
 from pynori.http.sharding.table import register_calls
 from pynori.http.strong.forwarding import register_forwarding
@@ -459,10 +457,7 @@ class Listener:
 
     def wait_for_state(self, request: Request) -> Reply:
         """Run the request as soon as this node has applied the raft index that the client has seen elsewhere."""
-        known = request.etag(b"known-raft-index")
-        if known == LATEST_INDEX:
-            return run_confirmed(request)
-        wanted = number(known)
+        wanted = number(request.etag(b"known-raft-index"))
         if wanted is None or wanted <= self.server.state.raft_index:
             return request.route.call(request)
         return self._run_after(request, wanted)

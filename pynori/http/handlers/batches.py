@@ -58,7 +58,7 @@ from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
-from pynori.http.handlers import checked_batches, cluster_batches, request_ids, strong_batches
+from pynori.http.handlers import cluster_batches, request_ids, strong_batches
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
@@ -250,7 +250,7 @@ class _Saving:
                 return self._write_ordinary(batch, receipt)
             case BatchKind.IDENTITIES:
                 return self._write_with_identities(batch, receipt)
-            case BatchKind.CLUSTER_WIDE | BatchKind.CHECKED:
+            case BatchKind.CLUSTER_WIDE:
                 return self._write_cluster_wide(batch)
 
     async def _write_cluster_wide(self, batch: ParsedBatch) -> Answer:
@@ -265,9 +265,7 @@ class _Saving:
                 return await strong_batches.post(request, batch)
             if strong.END in record:
                 return await strong_batches.post_after_sequence(request, batch)
-            if batch.kind is BatchKind.CLUSTER_WIDE:
-                return await cluster_batches.post(request, batch.commands)
-            return await checked_batches.post(request, batch.commands, batch.guards)
+            return await cluster_batches.post(request, batch.commands)
         except ConsistencyChanged:
             await request.server.state.driver.read_barrier()
             if opened.record["Etag"] == record["Etag"]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pynori.cluster.model import strong
-from pynori.cluster.model.records import Record
+from pynori.cluster.model.records import Record, instances
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record
+from pynori.server.parts.unique_rules import refuse_multi_master
 
 
 async def get(request: Request) -> Response:
@@ -31,6 +32,8 @@ async def put(request: Request) -> Response:
         nonlocal was_wanted
         was_wanted = strong.wanted_mode_of(record) == mode
         record["Settings"] = strong.with_setting(record["Settings"], mode)
+        if strong.is_strong(record):
+            refuse_multi_master(record, len(instances(record)))
 
     raft_index = await state.records.update(name, change)
     return json_response({"RaftCommandIndex": raft_index, "WasWanted": was_wanted})

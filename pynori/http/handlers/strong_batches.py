@@ -24,13 +24,12 @@ from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.view import key
-from pynori.documents.wire import SETTLE_KEY, counts_of
+from pynori.documents.wire import counts_of
 from pynori.errors import (
     ClusterTransactionConcurrency,
     CompareExchangeKeyTooBig,
     ConcurrencyError,
     ConsistencyChanged,
-    InvalidArgument,
     OutcomeNotKnown,
     PynoriError,
     RequestIdExpired,
@@ -40,13 +39,12 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, loaded_vector
-from pynori.http.batch.planning import BatchKind, ParsedBatch
+from pynori.http.batch.planning import ParsedBatch
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
-from pynori.http.handlers import checked_batches, cluster_batches, request_ids
+from pynori.http.handlers import cluster_batches, request_ids, unguarded_sessions
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
-from pynori.http.handlers.transactions import ServerCommitter
 from pynori.runtime.scheduling import gil
 from pynori.sharding.strong.conditions import Condition
 from pynori.sharding.strong.instance import StrongShard
@@ -59,13 +57,13 @@ def is_for_sequence(request: Request, batch: ParsedBatch) -> bool:
     """Return whether a cluster-wide batch is served here. One that was is also repeated here after a conversion."""
     if not request.open_database().is_strong:
         return _find_receipt(request) is not None
-    return batch.guards is not None or not all(isinstance(command, ValueCommand) for command in batch.commands)
+    return not all(isinstance(command, ValueCommand) for command in batch.commands)
 
 
 async def post(request: Request, parsed: ParsedBatch) -> Response:
     """Commit a batch, or repeat the response to its first request."""
     batch = _StrongBatch(request, parsed)
-    if request.flag(SETTLE_KEY) or request.server.state.transactions.knows(request.raft_request_id()):
+    if request.server.state.transactions.knows(request.raft_request_id()):
         return await batch.settle()
     try:
         return await batch.commit()
@@ -74,7 +72,7 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
     except PynoriError as error:
         if (receipt := _find_receipt(request)) is not None:
             return await batch.repeat(receipt)
-        if type(error) is ConcurrencyError and parsed.kind is BatchKind.CLUSTER_WIDE:
+        if type(error) is ConcurrencyError:
             raise _as_violation(error) from error
         raise
 
@@ -82,16 +80,14 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
 async def post_after_sequence(request: Request, parsed: ParsedBatch) -> Response:
     """Commit a batch in a database that has been strong. Its documents lack guards, so versions are still checked."""
     writes = [command for command in parsed.commands if isinstance(command, Put | Delete)]
-    opened = request.open_database()
-    if writes and not opened.holds.has_all_documents:  # It may lack the receipt of this very batch.
-        raise Unavailable(f"node {opened.database.node_tag} does not have all documents of '{opened.name}' yet")
-    if parsed.kind is not BatchKind.CLUSTER_WIDE:
-        return await checked_batches.post(request, parsed.commands, parsed.guards)
     if not writes:
         return await cluster_batches.post(request, parsed.commands)
+    opened = request.open_database()
+    if not opened.holds.has_all_documents:  # It may lack the receipt of this very batch.
+        raise Unavailable(f"node {opened.database.node_tag} does not have all documents of '{opened.name}' yet")
     checks = await gil.run(cluster_batches.is_long_request(request), partial(_expect_loaded_versions, request, writes))
     try:
-        return await checked_batches.post(request, parsed.commands, None, checks)
+        return await unguarded_sessions.post(request, parsed.commands, checks)
     except ConcurrencyError as error:
         if type(error) is ConcurrencyError:
             raise _as_violation(error) from error
@@ -121,11 +117,8 @@ class _StrongBatch:
             condition = encode_condition(proposal.values, request.raft_request_id(), self._state.node_tag)
         if (shard := self._opened.shard.instance) is not None:
             results = await self._write_on_shards(shard, batch, condition)
-        elif (guards := self._parsed.guards) is None:
-            results = await self._write(batch, condition)
         else:
-            committer = ServerCommitter(request)
-            results = await committer.commit(guards, batch, lambda guard: self._write(guard(batch), condition))
+            results = await self._write(batch, condition)
         await self._delete_guards(old_guards)
         await waits.run(results)
         return await self._respond(results)
@@ -160,9 +153,8 @@ class _StrongBatch:
         writes = [command for command in self._commands if isinstance(command, Put | Delete)]
         for command, document in zip(writes, documents, strict=True):
             command.id = document["id"]
-        if self._parsed.kind is BatchKind.CLUSTER_WIDE:
-            for check in _expect_loaded_versions(request, writes):
-                batch.check(check.id, check.change_vector)
+        for check in _expect_loaded_versions(request, writes):
+            batch.check(check.id, check.change_vector)
         for command in writes:
             command.add(batch)
         if request.raft_request_id():
@@ -178,18 +170,17 @@ class _StrongBatch:
     async def _write_on_shards(self, shard: StrongShard, batch: Batch, condition: bytes) -> list[CommandResult]:
         values = Condition(condition)
         write = partial(shard.submit_if, batch, values) if condition else partial(shard.submit_confirmed, batch)
-        if self._parsed.guards is None and not self._opened.database.precedence.entries:
+        if not self._opened.database.precedence.entries:
             results = await write(None)
         else:
-            results = await ShardedCommit(self._request, shard, self._parsed.guards or Guards()).run(batch, write)
+            results = await ShardedCommit(self._request, shard, Guards()).run(batch, write)
         self._index = values.raft_index
         return results
 
     async def _write(self, batch: Batch, condition: bytes) -> list[CommandResult]:
         self._opened.database.admission.check_takes_guards()
         if not condition:
-            has_precedence = self._parsed.guards is not None
-            return await self._opened.database.admission.submit_checked(batch, has_precedence, self._require_member)
+            return await self._opened.database.admission.submit_checked(batch, self._require_member)
         return await self._write_if(condition, batch)
 
     async def _write_if(self, condition: bytes, batch: Batch) -> list[CommandResult]:
@@ -202,16 +193,11 @@ class _StrongBatch:
         return results
 
     async def settle(self) -> Response:
-        """Return the response to the first attempt. Raises RequestIdExpired if that never commits."""
+        """Return the response to a request whose id the cluster already knows."""
         request = self._request
-        if not request.raft_request_id():
-            raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
         await request_ids.void_name(self._opened.database, _receipt_name(request))
         if (shard := self._opened.shard.instance) is not None:
             shard.admit()  # Behind a fence, its successors may not hear that the id is void.
-            if any(isinstance(command, ValueCommand) for command in self._commands):
-                with suppress(RequestIdExpired):  # The cluster decides such a batch, even without its receipt.
-                    await self._state.transactions.settle(request.raft_request_id())
         if (receipt := _find_receipt(request)) is None:
             raise OutcomeNotKnown("the request id has expired")
         return await self.repeat(receipt)

@@ -77,6 +77,8 @@ def database(request: Request) -> Response:
     topology = state.shapes.database_topology(name, request.base_url(), request.node_urls()) | cluster_id
     if request.flag("identity"):
         topology["DatabaseIdentity"] = values_id(state.records.shared(name))
+    if request.flag("cluster") and strong.is_multi_master(state.records.shared(name)):
+        topology["IsMultiMaster"] = True
     if strong.is_strong(state.records.shared(name)):
         topology["Consistency"] = strong.STRONG
         _put_leader_first(request, name, topology["Nodes"])

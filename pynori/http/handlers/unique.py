@@ -1,4 +1,4 @@
-"""What the Python client needs in order to keep values unique where several instances take writes.
+"""What the Python client needs in order to keep values unique in a sharded database.
 
 It reserves them there by consensus (`client/reservations.py`). Each of its batches has *marks*, which say under which
 rules it has done so.
@@ -14,14 +14,13 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.unique_rules import PossibleOwners
-from pynori.documents.wire import RESERVED_MARK, UNIQUE_KEY, WRITER_MARK
+from pynori.documents.wire import UNIQUE_KEY
 from pynori.errors import (
     DatabaseNotRelevant,
     IndexDoesNotExist,
     InvalidArgument,
     PreconditionFailed,
     PynoriError,
-    Unavailable,
 )
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -43,7 +42,7 @@ class _OwnersRequest(msgspec.Struct, rename="pascal"):
 
 
 def get(request: Request) -> Response:
-    """Return the unique rules of the database, and whether one writer enforces them for all writes."""
+    """Return the unique rules of the database, and whether clients have to reserve their values."""
     return json_response(request.open_database().unique.state())
 
 
@@ -58,23 +57,21 @@ def check_marks(request: Request) -> None:
         return
     opened = request.open_database()
     marks = request.text(UNIQUE_KEY).split("-")
-    if not opened.unique.marks or (WRITER_MARK in marks and opened.unique.has_one_writer):
+    if not opened.unique.marks or not opened.unique.needs_reservations:
         return
     if not set(marks).issuperset(opened.unique.marks):
         raise PreconditionFailed("the batch was not checked against all unique rules. Retry the write.")
-    if RESERVED_MARK in marks and opened.shard.instance is None and not opened.holds.has_all_documents:
-        raise Unavailable(f"this node does not have all documents of '{opened.name}' yet, so it takes no unique value")
 
 
 async def owners(request: Request) -> Response:
-    """Return the documents that may have one of some `Values` of a unique `Rule` on any instance of the database.
+    """Return the documents that may have one of some `Values` of a unique `Rule` on any instance of a shard.
 
     `SilentNodes` lists the nodes with an instance that has given no result.
     """
     opened = request.open_database()
     is_long = len(request.body) > limits.LOOP_BODY_SIZE_BYTES_MAX
     query = await gil.run(is_long, partial(_query_of, opened, request.body))
-    instances = _instances_of(request.server, opened)
+    instances = _instances_of(opened)
     responses = await asyncio.gather(*(_ask(request.server, instance, query) for instance in instances))
     silent_nodes = {instance.node for instance, results in zip(instances, responses, strict=True) if results is None}
     documents = [document for results in responses for document in results or ()]
@@ -94,9 +91,9 @@ def _query_of(opened: OpenDatabase, body: bytes) -> bytes:
     return msgspec.json.encode({**rule.owners_query(wanted.values), "WaitForNonStaleResults": True})
 
 
-def _instances_of(server: Server, opened: OpenDatabase) -> list[Instance]:
+def _instances_of(opened: OpenDatabase) -> list[Instance]:
     if opened.shard.instance is None:
-        return [Instance(node, opened.name, opened.group_id) for node in server.state.records.instances(opened.name)]
+        raise PreconditionFailed(f"database '{opened.name}' is not sharded, so its writer enforces its unique rules")
     shards = opened.shard.instance.shards.map.shards
     return [Instance.of(shard, node) for shard in shards for node in shard.topology.instances]
 

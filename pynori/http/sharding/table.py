@@ -7,7 +7,7 @@ from typing import Final
 
 from pynori.http.batch import agreement
 from pynori.http.core.request import RequestListener, Route
-from pynori.http.handlers import cluster_batches, confirmed_reads, save_waits, unique
+from pynori.http.handlers import cluster_batches, save_waits, unique
 from pynori.http.sharding import (
     definitions,
     documents,
@@ -60,7 +60,6 @@ def register_calls(listener: RequestListener) -> None:
     cluster_batches.register_calls(server)
     agreement.register_calls(server)
     unique.register_calls(server)
-    confirmed_reads.register_calls(server)
     forwarding.register(listener)
     for area in _AREAS:
         area.register(server)

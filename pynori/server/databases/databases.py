@@ -63,6 +63,7 @@ from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.databases.removal import Removal
 from pynori.server.parts.tenants.part import Tenants
+from pynori.server.parts.unique_rules import refuse_multi_master, refuse_new_rules
 from pynori.server.process import open_files
 
 T = TypeVar("T")
@@ -97,6 +98,7 @@ class Databases(OpenDatabases):
         """Without `unload_rules` all databases stay loaded. `is_damaged` gets the lower-case name of a database."""
         super().__init__(files, state, clock, tenants, etl_folders)
         self.default_consistency = default_consistency
+        state.definitions.register_index_check(refuse_new_rules)
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
         self.removal = Removal(self, self._instances, state, clock, is_damaged)
@@ -168,7 +170,9 @@ class Databases(OpenDatabases):
         """
         record = strong.with_default_setting(await self.checked(record), self.default_consistency)
         name = record["DatabaseName"]
-        is_strong = strong.is_wanted_with(record, max(replication_factor, len(Topology.of_record(record).members)))
+        copy_count = max(replication_factor, len(Topology.of_record(record).members))
+        refuse_multi_master(record, copy_count)
+        is_strong = strong.is_wanted_with(record, copy_count)
         if is_strong and self._shard_host is not None and not self._state.driver.is_alone:
             await self._state.driver.read_barrier()
             if not self._state.records.has(name):
@@ -418,6 +422,8 @@ class Databases(OpenDatabases):
             return database_topology.add(group_topology, chosen, mentor)
 
         before = state.records.instances(name)
+        if len(before) == 1 and not source:  # A move ends by itself.
+            refuse_multi_master(state.records.shared(name), 2)
         awaited_before = state.records.topology(name).awaited
         if state.records.is_encrypted(name):
             planned = added(state.records.topology(name)).instances

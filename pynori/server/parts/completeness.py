@@ -1,7 +1,7 @@
 """Knows whether an instance is *complete*, which means that it has had all documents of its group at some time.
 
-Only a complete instance may check a cluster-wide write, serve a read on which one depends, or stand in for an instance
-that is removed. Being a Member proves nothing here, because an operator can promote an empty instance.
+Only a complete instance may check a cluster-wide write, or stand in for an instance that is removed. Being a Member
+proves nothing here, because an operator can promote an empty instance.
 
 There are two ways to become incomplete, and both are stored in the database:
 

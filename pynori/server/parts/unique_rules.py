@@ -1,34 +1,69 @@
 """Gives the unique rules of a database's record to its writer, and reports the duplicates that exist nevertheless.
 
-The writer of a shard gets none. It sees only some of the documents, and must not refuse its part of a batch that the
-other shards have committed.
+A rule needs one order of writes. So a multi-master database gets no new rule, and one with a rule does not become
+multi-master. If it has both nevertheless, from an upgrade or a restore, it takes no new values until it is converted.
+
+The writer of a shard gets no rules. It sees only some of the documents, and must not refuse its part of a batch that
+the other shards have committed.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
+from typing import Any
 
 import msgspec
 from pynori_core.documents import Batch, key_of, now_ticks
 from pynori_core.writer import CollectionFilter, first_duplicate
 
 from pynori.cluster.model.records import instances
-from pynori.cluster.model.strong import Stage, conversion_of, is_strong
+from pynori.cluster.model.sharding import is_shard
+from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, is_strong, is_wanted_with
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
-from pynori.errors import PynoriError, with_our_errors
+from pynori.errors import InvalidArgument, PynoriError, with_our_errors
 from pynori.parts import expiration
 from pynori.parts.part import Part, Record
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 
 _ADVICE = "List all of them with Collection.duplicates() in Python, and change or delete the extra documents."
 _UNBUILT_ADVICE = "Remove the cause, or delete the index that has the name of the rule."
 _PROBE_INTERVAL_MS = 5_000  # while a rule is not built. The writer decides whether a probe leads to a new attempt.
+
+
+def refuse_new_rules(record: Record, definitions: Iterable[Mapping[str, Any]]) -> None:
+    """Raise InvalidArgument if some index definitions would give a multi-master database another unique rule."""
+    if is_shard(record) or not is_multi_master(record):
+        return
+    known_names = {rule.name for rule in rules_of(record["Indexes"].values())}
+    for rule in rules_of(definitions):
+        if rule.name not in known_names:
+            raise InvalidArgument(
+                f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is "
+                f"multi-master. {_conversion_advice(record['DatabaseName'])}"
+            )
+
+
+def refuse_multi_master(record: Record, copy_count: int) -> None:
+    """Raise InvalidArgument if a database with a unique rule would be multi-master with so many copies."""
+    if copy_count < 2 or is_shard(record) or is_wanted_with(record, copy_count):
+        return
+    for rule in rules_of((record.get("Indexes") or {}).values()):
+        raise InvalidArgument(
+            f"database '{record['DatabaseName']}' cannot be multi-master, because its unique rule '{rule.name}' needs "
+            "one order of writes. Delete the index of that name, or give the database strong consistency."
+        )
+
+
+def _conversion_advice(name: str) -> str:
+    return f"To convert it, run: {format_group_command('consistency', name, 'strong')}"
 
 
 class DatabaseUniqueRules(Part):
@@ -38,6 +73,7 @@ class DatabaseUniqueRules(Part):
         self._database = database
         self._state = state
         self._enforced: list[UniqueRule] | None = None
+        self._are_suspended = False
         self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
@@ -50,9 +86,11 @@ class DatabaseUniqueRules(Part):
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
-        if enforced == self._enforced:
+        are_suspended = bool(enforced) and self._is_replicated
+        if enforced == self._enforced and are_suspended == self._are_suspended:
             return
-        self._database.enforce_unique(enforced)
+        self._database.enforce_unique(enforced, are_suspended)
+        self._are_suspended = are_suspended
         self._enforced = enforced
         self._unbuilt = {}
         self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
@@ -94,8 +132,13 @@ class DatabaseUniqueRules(Part):
         """Whether this instance's writer can refuse every write of the database."""
         return not self._is_replicated and self._database.neighbours is None
 
+    @property
+    def needs_reservations(self) -> bool:
+        """Whether clients have to keep values unique, because this instance is a shard."""
+        return self._database.neighbours is not None
+
     def state(self) -> UniqueState:
-        return UniqueState(self.rules, self.marks, self.has_one_writer)
+        return UniqueState(self.rules, self.marks, self.needs_reservations)
 
     def apply_to(self, batch: Batch) -> bool:
         """Return whether a batch puts a document into a collection whose rules the writer enforces."""
@@ -103,6 +146,9 @@ class DatabaseUniqueRules(Part):
 
     def problems(self) -> list[Problem]:
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
+        if self._are_suspended:
+            text = "its unique rules take no new values, because it is multi-master"
+            problems.append(Problem("unique-rule", text, _conversion_advice(self._database.name)))
         with suppress(PynoriError):  # A database reports its own failure.
             problems += filter(None, map(self._problem_of, self._enforced or ()))
         return problems

@@ -46,6 +46,11 @@ def _applied_alone(view: View, fields: Fields, index: int) -> None:
     transactions.forget_until(view, group_id(view.record(fields["database"])), fields["until"])
 
 
+def _void(view: View, fields: Fields, index: int) -> int:
+    """Occupy the request id of a transaction that its client has given up. `once` stores this result under it."""
+    return 1
+
+
 def _create_alone(view: View, fields: Fields, index: int) -> None:
     """Create a database with one instance. fields: record, complete except for its topology's stamp."""
     record = databases.new_record(view, fields)
@@ -141,6 +146,7 @@ _OWN_COMMANDS: Final = (
     Command("compare_exchange.put", 1, _put_forever),
     Command("compare_exchange.transact", 1, _transact_untimed),
     Command("compare_exchange.transact", 2, transactions.transact),
+    Command("compare_exchange.void", 1, _void),
     Command("database.create", 1, _create_alone),
     Command("database.created", 1, _created_alone),
     Command("database.delete", 1, _delete_alone),

@@ -23,7 +23,7 @@ NAMES = (f"contract{number}" for number in itertools.count())
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
     """The addresses of three nodes."""
     thread = LoopThread("cluster", uvloop.new_event_loop())
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), {"run_in_memory": True})
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"), {"run_in_memory": True, "consistency": "Strong"})
 
     async def start() -> list[str]:
         urls = [f"http://127.0.0.1:{(await cluster.add()).port}" for _ in "ABC"]
@@ -58,11 +58,13 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable
             address = request.getfixturevalue("url")
         elif place == "cluster":
             address = f"{request.getfixturevalue('nodes')[0]}/{next(NAMES)}"
+        elif place == "multi-master":
+            address = create_multi_master(request.getfixturevalue("nodes")[0], next(NAMES))
         elif place in ("sharded", "strong shards"):
             copy_count = 1 if place == "sharded" else 3
             address = create_sharded(request.getfixturevalue("nodes")[0], next(NAMES), copy_count)
         yield lambda: opened.enter_context(pynori.open(address))
-        if place in ("cluster", "sharded", "strong shards"):
+        if place in ("cluster", "multi-master", "sharded", "strong shards"):
             delete(request.getfixturevalue("nodes")[0], address.rpartition("/")[2], opened)
     if place in ("folder", "joined"):
         assert check(tmp_path / "db") == []
@@ -72,6 +74,12 @@ def create_sharded(url: str, name: str, copy_count: int = 1) -> str:
     record = {"DatabaseName": name, "Sharding": {"Shards": {"0": {}, "1": {}, "2": {}}}}
     with HttpClient(url) as client:
         client.call("PUT", f"/admin/databases?replicationFactor={copy_count}", record)
+    return f"{url}/{name}"
+
+
+def create_multi_master(url: str, name: str) -> str:
+    with HttpClient(url) as client:
+        client.call("PUT", f"/admin/databases?name={name}", {"Settings": {"Replication.Consistency": "Eventual"}})
     return f"{url}/{name}"
 
 

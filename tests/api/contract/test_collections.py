@@ -8,7 +8,7 @@ import pytest
 
 import pynori
 from pynori.api.querying.selection import Selection
-from pynori.errors import CollectionMismatch, DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
+from pynori.errors import DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
 from pynori.queries import by_query
 from tests.api.test_renaming import assert_batch_spares
 
@@ -123,29 +123,6 @@ def test_a_spared_document_keeps_its_unique_value(db):
     db.collection("New").put({"n": 1}, batch=batch)
     with pytest.raises(DuplicateValue):
         batch.commit()
-
-
-@pytest.mark.parametrize("connect", ["sharded"], indirect=True)
-def test_a_cluster_wide_delete_in_a_strong_database_spares_a_moved_document(db):
-    with pynori.open(db.backend.location, cluster_wide=True) as wide:
-        batch = wide.batch()
-        wide.collection("Old").delete("o/1", batch=batch)
-        new = wide.collection("New")
-        new.put({}, id="o/1")
-        batch.commit()
-        assert new.delete("o/1")
-
-
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_a_cluster_wide_delete_of_a_moved_document_is_refused(db):
-    with pynori.open(db.backend.location, cluster_wide=True) as wide:
-        batch = wide.batch()
-        wide.collection("Old").delete("o/1", batch=batch)
-        new = wide.collection("New")
-        new.put({}, id="o/1")
-        with pytest.raises(CollectionMismatch, match="now in 'New'"):
-            batch.commit()
-        assert new.delete("o/1")
 
 
 def test_a_drop_neither_deletes_nor_counts_what_has_moved(db, monkeypatch):

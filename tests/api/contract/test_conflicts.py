@@ -179,11 +179,3 @@ def test_a_resolution_does_not_overwrite_what_arrived_meanwhile(db, receive, mon
     with pytest.raises(ConcurrencyError):
         db.resolve_conflict(current, {"n": 7})
     assert db.get("users/1") == {"n": 6}
-
-
-@on_servers
-def test_a_cluster_wide_client_resolves_a_conflict(db, receive):
-    receive(*VERSIONS)
-    with pynori.open(db.backend.location, cluster_wide=True) as wide:
-        wide.resolve_conflict(wide.conflict("users/1"), {"n": 1})
-        assert wide.get("users/1") == {"n": 1}

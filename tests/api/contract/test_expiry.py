@@ -11,7 +11,7 @@ from pynori.api import document
 from pynori.client.http import HttpClient
 from pynori.errors import AlreadyExists, DocumentDoesNotExist, DuplicateValue
 from pynori.runtime.time.clock import SystemClock
-from tests.api.contract.conftest import create_sharded
+from tests.api.contract.conftest import create_multi_master
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("late_first_sweep")
@@ -141,9 +141,8 @@ def take_free_lease(db, leases):
 
 
 @pytest.mark.parametrize("replace", [insert_lease, take_free_lease])
-@pytest.mark.parametrize("cluster_wide", [True, False])
-def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, cluster_wide, replace):
-    with pynori.open(f"{nodes[0]}/{replace.__name__}{cluster_wide}", cluster_wide=cluster_wide) as db:
+def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, replace):
+    with pynori.open(create_multi_master(nodes[0], replace.__name__)) as db:
         leases = put_lease(db, 1)
         leases.counters(LEASE).increment("uses")
         leases.put({"holder": "eve"}, id=LEASE, ttl=-60)
@@ -154,14 +153,14 @@ def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes,
 
 
 @pytest.mark.parametrize("gives_up", [False, True])
-def test_a_cluster_wide_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes, gives_up):
+def test_a_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes, gives_up):
     def find_free(session):
         assert session.get(leases, LEASE) is None
         if gives_up:
             session.put({"holder": "eve"}, id=LEASE)
             raise InterruptedError
 
-    with pynori.open(f"{nodes[0]}/renewal{gives_up}", cluster_wide=True) as db:
+    with pynori.open(create_multi_master(nodes[0], f"renewal{gives_up}")) as db:
         leases = put_lease(db, -1)
         wait_until(lambda: leases_on(nodes, db.name) == [("ada", None)] * 3)
         other_url = next(url for url in nodes if url != db.backend.router.nodes[0].url)
@@ -182,15 +181,6 @@ def test_an_early_expiry_frees_the_atomic_guard(server, url):
         assert WRITES["claim"](leases) is None
         client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
         assert leases[LEASE] == {}
-
-
-def test_cluster_wide_writes_on_shards_go_by_the_clock_of_the_database(nodes, monkeypatch):
-    with pynori.open(create_sharded(nodes[0], "expiryOnShards"), cluster_wide=True) as db:
-        assert not renew_around(db, put_lease(db, -1), WRITES["claim"])
-        shift_client_clock(monkeypatch, 2)
-        assert WRITES["claim"](put_lease(db, 1)) == {"holder": "bob"}
-        with pytest.raises(AlreadyExists):
-            db.collection("Leases").insert({}, id=LEASE)
 
 
 def test_a_session_changes_the_matches_that_the_database_keeps(db, monkeypatch):

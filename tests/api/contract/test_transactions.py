@@ -10,7 +10,6 @@ from pynori import limits
 from pynori.api import precedence
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.precedence import PrecedenceQueue
-from pynori.errors import DuplicateValue
 from pynori.http.handlers.sharded_transactions import ShardedCommit
 from tests.api.serial_histories import find_anomalies
 from tests.sharding.databases import Db
@@ -58,7 +57,7 @@ def waiting_writes(db, monkeypatch):
     return entries
 
 
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
+@pytest.mark.parametrize("connect", ["multi-master"], indirect=True)
 def test_precedence_does_not_drive_a_writer_to_another_node(db, waiting_writes, monkeypatch):
     monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
     db.put("seats/1", {"sold": 1})
@@ -67,12 +66,11 @@ def test_precedence_does_not_drive_a_writer_to_another_node(db, waiting_writes, 
     assert not any(node.has_failed for node in db.backend.router.nodes)
 
 
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-@pytest.mark.parametrize("cluster_wide", [False, True])
-def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiting_writes, monkeypatch, cluster_wide):
+@pytest.mark.parametrize("connect", ["multi-master"], indirect=True)
+def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiting_writes, monkeypatch):
     monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10 if waiting_writes else HOUR_MS)
     monkeypatch.setattr("pynori.queries.serializable.COMMIT_MS", HOUR_MS)
-    with pynori.open(db.backend.location, cluster_wide=cluster_wide) as patient, ThreadPoolExecutor(1) as other:
+    with pynori.open(db.backend.location) as patient, ThreadPoolExecutor(1) as other:
         earlier = other.submit(patient.put, "seats/1", {"order": 1})
         wait_until(lambda: waiting_writes)
         db.put("seats/1", {"order": 2})
@@ -80,7 +78,7 @@ def test_an_impatient_write_takes_an_earlier_one_of_its_document_along(db, waiti
     assert db.get("seats/1") == {"order": 2}
 
 
-@pytest.mark.parametrize("connect", ["cluster", "sharded", "strong shards"], indirect=True)
+@pytest.mark.parametrize("connect", ["multi-master", "sharded", "strong shards"], indirect=True)
 def test_a_patient_writer_lets_a_transaction_win(db, monkeypatch):
     monkeypatch.setattr(limits, "PRECEDENCE_REPLICATED_MS_MAX", 0)
     monkeypatch.setattr(precedence, "DURATION_MS_MIN", limits.PRECEDENCE_MS_MAX)
@@ -96,20 +94,8 @@ def test_a_patient_writer_lets_a_transaction_win(db, monkeypatch):
     assert len(db.collection("Seats")) == len(writes) == precedence.LOSSES_BEFORE_REQUEST + 1
 
 
-@pytest.mark.parametrize("connect", ["cluster"], indirect=True)
-def test_a_write_that_has_waited_learns_of_a_unique_field(db, connect, waiting_writes, monkeypatch):
-    monkeypatch.setattr("pynori.client.writes.patience_ms", lambda router: 10)
-    connect().collection("Seats", unique=["number"]).put({"number": 7}, id="seats/2")
-    assert db.backend.take_precedence(PrecedenceRequest(HOUR_MS, 0, read_ids=["seats/1"]))
-    waiting_writes.clear()
-    with pytest.raises(DuplicateValue):
-        db.put("seats/1", {"number": 7})
-    assert waiting_writes
-
-
 @pytest.mark.parametrize("connect", ["sharded", "strong shards"], indirect=True)
-@pytest.mark.parametrize("cluster_wide", [False, True])
-def test_a_commit_on_shards_notices_one_that_has_only_locked(db, nodes, monkeypatch, cluster_wide):
+def test_a_commit_on_shards_notices_one_that_has_only_locked(db, nodes, monkeypatch):
     """Both commits have their locks before either is confirmed, and neither writes before both are."""
     both = asyncio.Barrier(2)
     confirm = ShardedCommit._confirm
@@ -123,7 +109,7 @@ def test_a_commit_on_shards_notices_one_that_has_only_locked(db, nodes, monkeypa
             await both.wait()
 
     def take_seat(id):
-        with pynori.open(db.backend.location, cluster_wide=cluster_wide) as own:
+        with pynori.open(db.backend.location) as own:
             own.transaction(lambda session: session.put({"number": session.where("Seats").count()}, id=id))
 
     async def start_together(commit, write):

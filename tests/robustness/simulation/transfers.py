@@ -15,7 +15,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from pynori import limits
-from pynori.documents.wire import CHECKED_MODE
 from pynori.errors import OperationFailed
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.stories import Exchange, Response
@@ -153,11 +152,10 @@ class Transfers:
         await self._commit(node, transfer, await self._conditional_puts(node, transfer, "ChangeVector"))
 
     async def cluster_transfer(self, node: Node, db: str) -> None:
-        """Transfer under guards, or as a checked transaction. That is also safe among ordinary writes of one copy."""
-        turn = len(self._transfers) % 3
-        transfer = self._begin(ACCOUNTS if turn == 2 and self._world.plan.factor == 1 else VAULTS)
-        condition, mode = ("ChangeVector", CHECKED_MODE) if turn else ("OriginalChangeVector", "ClusterWide")
-        await self._commit(node, transfer, await self._conditional_puts(node, transfer, condition), mode)
+        """Transfer under guards, as a cluster-wide session does."""
+        transfer = self._begin(VAULTS)
+        puts = await self._conditional_puts(node, transfer, "OriginalChangeVector")
+        await self._commit(node, transfer, puts, "ClusterWide")
 
     async def _conditional_puts(self, node: Node, transfer: Transfer, condition: str) -> list[Document]:
         """Load the accounts of a transfer, and return the puts that change them if nobody else has."""

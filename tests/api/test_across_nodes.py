@@ -1,18 +1,20 @@
-"""`cluster_wide=True` is never weaker than the default, also beside writers that do not use it."""
+"""Conditions hold between clients that prefer different nodes, and for RavenDB's cluster-wide sessions."""
 
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from functools import partial
 
 import pytest
 
 import pynori
 from pynori import errors
 from pynori.client.http import HttpClient, RequestFailed, database_path
-from tests.api.contract.conftest import NAMES, create_sharded, nodes  # noqa: F401
+from tests.api.contract.conftest import NAMES, create_multi_master, create_sharded, nodes  # noqa: F401
 from tests.waiting import wait_until
 
+VOUCHERS = {"@metadata": {"@collection": "Vouchers"}}
 WIDE = {"cluster_wide": True}
 
 
@@ -23,6 +25,8 @@ def connect(request):
         address = request.getfixturevalue("url")
     elif request.param == "cluster":
         address = f"{request.getfixturevalue('nodes')[0]}/{next(NAMES)}"
+    elif request.param == "multi-master":
+        address = create_multi_master(request.getfixturevalue("nodes")[0], next(NAMES))
     else:
         address = create_sharded(request.getfixturevalue("nodes")[0], next(NAMES))
     with ExitStack() as opened:
@@ -167,84 +171,70 @@ def test_refusals_are_those_of_an_ordinary_write(connect):
     assert wide.get("users/1") == {"n": 1}
 
 
-def test_the_clients_own_batches_fit_the_limit_of_the_cluster(url):
-    with pynori.open(url, **WIDE) as db:
-        small, large = db.collection("Small"), db.collection("Large")
-        assert len(small.put_many({"text": '"' * 500} for _ in range(5_000))) == 5_000
-        sizes = [8_000] * 700 + [3_900_000]
-        large.put_many({"id": key, "text": "x" * size} for key, size in enumerate(sizes))
-        assert large.where().update(done=True) == len(sizes)
-        with pytest.raises(errors.LimitExceeded, match="STATE_COMMAND_SIZE_BYTES_MAX"):
-            large.put({"text": "x" * 5_000_000}, id="large/huge")
-        assert db.put("large/huge", {}, collection="Large") and large.where().delete() == len(sizes) + 1
+def save_in_session(db, command, version, **query):
+    """Save one command as a cluster-wide session does."""
+    body = {
+        "Commands": [{"Id": "vouchers/1", "OriginalChangeVector": version} | command],
+        "TransactionMode": "ClusterWide",
+    }
+    with HttpClient(db.backend.server_url()) as client:
+        return client.call("POST", database_path(db.name, "/bulk_docs", query), body)
 
 
-@pytest.mark.parametrize("connect", ["server"], indirect=True)
-def test_the_checks_of_a_batch_do_not_count_against_its_size(connect):
-    """The ids alone nearly fill a command of the cluster, and the checks name each of them again."""
-    wide = connect(**WIDE)
-    ids = [f"users/{number}".ljust(500, "x") for number in range(7_950)]
-    with wide.batch() as batch:
-        for id in ids[:4_000]:
-            batch.put(id, {}, collection="Users")
-    with wide.batch() as batch:
-        for id in ids:
-            batch.delete(id)
-    assert wide.get(ids[0]) is None
+def put_first(db, is_cluster_wide):
+    if is_cluster_wide:
+        return save_in_session(db, {"Type": "PUT", "Document": {"by": "first", **VOUCHERS}}, None)["Results"][0][
+            "@change-vector"
+        ]
+    return db.put("vouchers/1", {"by": "first"}).change_vector
+
+
+in_every_place = pytest.mark.parametrize("connect", ["server", "cluster", "sharded", "multi-master"], indirect=True)
+without_log = pytest.mark.parametrize("connect", ["server", "multi-master"], indirect=True)
 
 
 @pytest.mark.parametrize("is_first_cluster_wide", [False, True])
-@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session"}}])
+@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session", **VOUCHERS}}])
+@in_every_place
 def test_a_session_tells_a_document_that_was_created_again_from_the_deleted_one(
     connect, command, is_first_cluster_wide
 ):
     db = connect()
-    with HttpClient(db.backend.server_url()) as client:
-
-        def save(command, version):
-            commands = [command | {"Id": "vouchers/1", "OriginalChangeVector": version}]
-            body = {"Commands": commands, "TransactionMode": "ClusterWide"}
-            return client.call("POST", database_path(db.name, "/bulk_docs"), body)
-
-        first = connect(cluster_wide=is_first_cluster_wide).put("vouchers/1", {"by": "first"}).change_vector
-        for handle in map(connect, range(3)):
-            wait_until(lambda handle=handle: handle.get("vouchers/1"))
-        save({"Type": "DELETE"}, first)
-        second = db.put("vouchers/1", {"by": "second"}).change_vector
-        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
-            save(command, first)
-        assert db.get("vouchers/1")["by"] == "second"
+    save = partial(save_in_session, db)
+    first = put_first(db, is_first_cluster_wide)
+    for handle in map(connect, range(3)):
+        wait_until(lambda handle=handle: handle.get("vouchers/1"))
+    save({"Type": "DELETE"}, first)
+    second = db.put("vouchers/1", {"by": "second"}).change_vector
+    with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
+        save(command, first)
+    assert db.get("vouchers/1")["by"] == "second"
+    save(command, second)
+    with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
         save(command, second)
-        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
-            save(command, second)
     stored = db.get("vouchers/1")
     assert stored is None if command["Type"] == "DELETE" else stored["by"] == "session"
 
 
-@pytest.mark.parametrize("is_checked", [False, True])
-@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session"}}])
-def test_a_session_notices_a_deletion_that_found_only_the_guard(connect, command, is_checked):
+@pytest.mark.parametrize("command", [{"Type": "DELETE"}, {"Type": "PUT", "Document": {"by": "session", **VOUCHERS}}])
+@in_every_place
+def test_a_session_notices_a_deletion_that_found_only_the_guard(connect, command):
     db = connect()
-    with HttpClient(db.backend.server_url()) as client:
-
-        def save(command, version, mode="ClusterWide"):
-            commands = [command | {"Id": "vouchers/1", "OriginalChangeVector": version}]
-            body = {"Commands": commands, "TransactionMode": mode}
-            return client.call("POST", database_path(db.name, "/bulk_docs"), body)
-
-        first = connect(**WIDE).put("vouchers/1", {"by": "first"}).change_vector
-        handles = [connect(turn) for turn in range(3)]
-        wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
-        db.delete("vouchers/1")
-        wait_until(lambda: not any(handle.get("vouchers/1") for handle in handles))
-        save({"Type": "DELETE"}, None, "ClusterWideChecked" if is_checked else "ClusterWide")
-        db.put("vouchers/1", {"by": "second"})
-        wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
-        with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
-            save(command, first)
+    save = partial(save_in_session, db)
+    first = put_first(db, is_cluster_wide=True)
+    handles = [connect(turn) for turn in range(3)]
+    wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
+    db.delete("vouchers/1")
+    wait_until(lambda: not any(handle.get("vouchers/1") for handle in handles))
+    save({"Type": "DELETE"}, None)
+    db.put("vouchers/1", {"by": "second"})
+    wait_until(lambda: all(handle.get("vouchers/1") for handle in handles))
+    with pytest.raises(RequestFailed, match="Failed to execute cluster transaction"):
+        save(command, first)
     assert db.get("vouchers/1")["by"] == "second"
 
 
+@without_log
 def test_a_session_of_an_official_client_cannot_delete_what_another_has_deleted(connect):
     """Such a session names the version that it has loaded, and an ordinary document has no guard."""
     db = connect()

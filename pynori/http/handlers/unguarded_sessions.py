@@ -1,64 +1,44 @@
-"""Cluster-wide batches that are checked like ordinary ones, against expected change vectors and documents read.
+"""The saves of cluster-wide sessions in a database that has been strong, whose documents therefore lack guards.
 
-The instances first run the batch as a *trial* that is rolled back, and lock its documents. The cluster then agrees on
-it (`batch/agreement.py`). So the batch is refused for whatever the writer would refuse, as of some time after the
-request arrived.
+The instances check the versions that the session has loaded. They run the batch as a *trial* that is rolled back, and
+lock its documents. The cluster then agrees on it (`batch/agreement.py`).
 
-An error means that nothing is stored, except for OutcomeNotKnown and TimeoutExpired. After those, or after a lost
-response, the client sends the same request with the query key `settle`. That either repeats the result, or makes sure
-that the batch never commits.
+An error means that nothing is stored, except for OutcomeNotKnown and TimeoutExpired.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
-from pynori.cluster.model import strong
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import plain_name
 from pynori.documents.database import Batch
-from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
-from pynori.documents.wire import SETTLE_KEY
 from pynori.errors import (
-    ConsistencyChanged,
     DeletedDuringWrite,
-    InvalidArgument,
     PynoriError,
-    RequestIdExpired,
-    ShardMoved,
     with_our_errors,
 )
-from pynori.http.batch.agreement import Agreement, MakeTrial, Trial
-from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put, ValueCommand
+from pynori.http.batch.agreement import Agreement, Trial
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_request
-from pynori.http.handlers.sharded_transactions import ShardedCommit
-from pynori.http.handlers.transactions import ServerCommitter
-from pynori.queries.serializable import AddGuards
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.checked_versions import Writes
 from pynori.server.parts.cluster_transactions import Outcome
-from pynori.sharding.surveys import Confirm
-
-T = TypeVar("T")
 
 
-async def post(
-    request: Request, given: Sequence[AnyCommand], guards: Guards | None, more_checks: Sequence[CheckCommand] = ()
-) -> Response:
-    """Check a batch and have the cluster agree on it. One that writes nothing is only checked."""
-    state = request.server.state
-    await state.driver.read_barrier()
+async def post(request: Request, given: Sequence[AnyCommand], more_checks: Sequence[CheckCommand]) -> Response:
+    """Check a batch that writes documents, and have the cluster agree on it."""
+    await request.server.state.driver.read_barrier()
     is_long = is_long_request(request)
     checks, commands = await gil.run(is_long, partial(_separate, given))
-    batch = _CheckedBatch(request, [*checks, *more_checks], commands, guards)
-    index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
+    index, applied = await _Save(request, [*checks, *more_checks], commands).commit()
     return await gil.run(is_long, partial(cluster_batches.answer, commands, index, applied))
 
 
@@ -67,13 +47,10 @@ def _separate(given: Sequence[AnyCommand]) -> tuple[list[CheckCommand], list[Any
     return checks, [command for command in given if not isinstance(command, CheckReads)]
 
 
-class _CheckedBatch:
+class _Save:
     """One request."""
 
-    def __init__(
-        self, request: Request, checks: list[CheckCommand], commands: list[AnyCommand], guards: Guards | None
-    ) -> None:
-        self._guards = guards
+    def __init__(self, request: Request, checks: list[CheckCommand], commands: list[AnyCommand]) -> None:
         self._request = request
         self._opened = request.open_database()
         # This identifies the database, also across reshardings.
@@ -89,42 +66,10 @@ class _CheckedBatch:
 
     async def commit(self) -> Outcome:
         """Commit the batch, and return its results when the instances that have checked it have applied it."""
-        if not self._commands:
-            await self._with_guards(partial(self._agreement.hold, [check.id for check in self._checks]))
-            await self._agreement.end_holds(0)
-            return self._request.server.state.raft_index, []
         proposal = await cluster_batches.admit(self._request, self._commands)
         self._documents = proposal.documents
         ids = await gil.run(self._is_long, self._prepare)
         return await self._apply(self._agree(ids, proposal.values))
-
-    async def settle(self) -> Outcome:
-        """Return the results of the request's first attempt. Raises RequestIdExpired if that never commits."""
-        request = self._request
-        if not (request_id := request.raft_request_id()):
-            raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
-        try:
-            self._index = await self._transactions.settle(request_id)
-        except RequestIdExpired:
-            self._refuse_if_strong()
-            raise
-
-        async def agreed() -> int:
-            return self._index
-
-        _, names, beside = await gil.run(self._is_long, partial(cluster_batches.survey, self._commands))
-        self._documents = (await cluster_batches.make_proposal(request, self._commands, names, beside)).documents
-        return await self._apply(agreed())
-
-    def _refuse_if_strong(self) -> None:
-        """Start the request again if a strong group may have committed its documents, unknown to the cluster."""
-        if all(isinstance(command, ValueCommand) for command in self._commands):
-            return
-        state = self._request.server.state
-        name = plain_name(self._request.database_name)
-        if strong.is_strong(state.records.shared(state.sharded.record_name(name))):
-            refusal = ConsistencyChanged if state.sharded.get(name) is None else ShardMoved
-            raise refusal(f"database '{name}' has become strong. Try again.")
 
     def _prepare(self) -> list[str]:
         """Return the ids of the checks and then of the writes. The bases take the place of the documents' guards."""
@@ -150,28 +95,6 @@ class _CheckedBatch:
                 deletes.append(command.only_collection or None)
         return Trial(batch, writes)
 
-    async def _with_guards(self, hold: Callable[[MakeTrial, Confirm | None], Awaitable[T]]) -> T:
-        """Call `hold` when the transaction's queries are confirmed, and no other transaction has precedence."""
-        database = self._opened.database
-        if self._guards is None and not database.precedence.entries:
-            return await hold(self._make_trial, None)
-        guards = self._guards or Guards()
-        positions = range(len(self._checks) + len(self._writes))
-        whole = await gil.run(self._is_long, partial(self._make_trial, positions))
-        if (shard := self._opened.shard.instance) is not None:
-            return await ShardedCommit(self._request, shard, guards).run(whole.batch, partial(hold, self._make_trial))
-        locks_all = bool(guards.queries or guards.ids)
-
-        def hold_guarded(add_guards: AddGuards) -> Awaitable[T]:
-            def make_trial(positions: Sequence[int]) -> Trial:
-                if locks_all:  # A conversion to shards may have begun during the wait.
-                    database.admission.check_takes_guards()
-                return Trial(add_guards(whole.batch), whole.writes, locks_all)
-
-            return hold(make_trial, None)
-
-        return await ServerCommitter(self._request).commit(guards, whole.batch, hold_guarded)
-
     async def _agree(self, ids: list[str], values: list[dict[str, Any]]) -> int:
         request_id = self._request.raft_request_id()
 
@@ -180,7 +103,7 @@ class _CheckedBatch:
             return await self._transactions.propose_on(bases, name, values, self._documents, request_id)
 
         try:
-            self._index = await self._with_guards(partial(self._agreement.commit_checked, ids, propose=propose))
+            self._index = await self._agreement.commit_checked(ids, self._make_trial, propose)
         except PynoriError:
             self._index = self._transactions.index_of(request_id)  # a proxy may have repeated the request
             if not self._index:
