@@ -832,7 +832,6 @@ MIGRATION_LEASE_MS: Final = 10_000  # without progress, after which a waiting ca
 # How long an update waits for other threads that update the document, before it tries anyway.
 UPDATE_TURN_WAIT_MS: Final = 5_000
 TRANSACTION_PAUSE_MS_MAX: Final = 50  # before a transaction runs again after a conflict
-UNIQUE_RESERVATION_KEPT_S: Final = 7 * 86_400  # a write that has not been replicated by then may get a duplicate
 UNIQUE_KEYS_STEP: Final = 64  # reservations of unique values that one URL names
 # New ids that a batch or session checks at a time, since it cannot skip a taken one later.
 NEW_IDS_CHECKED: Final = 64

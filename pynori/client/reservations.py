@@ -1,18 +1,14 @@
-"""Keeps the values of unique fields unique across the nodes of a cluster, each of which takes writes by itself.
+"""Keeps the values of unique fields unique across the shards of a database, none of whose writers sees all documents.
 
-A query on one node is not enough, because another node may be writing the same value, or may have written it without
-having replicated it yet. So each value gets a *reservation*, which is a compare-exchange value on which the whole
-cluster agrees. A client writes in four steps:
+A query is not enough, because another client may be writing the same value to another shard. So each value gets a
+*reservation*, which is a compare-exchange value on which the whole cluster agrees. A client writes in four steps:
 
 1. It reserves all unique values of its transaction. The reservations have a *lease*, and other clients wait until they
    are released or the lease ends, which covers a client that has died.
-2. It queries its node for documents that already have the values. If a reservation names an earlier write that this
-   node lacks, or was never released, the value is *in doubt*, and every instance of the database is asked. It counts as
-   taken while one of them is silent. So a stored write keeps its value until it is replicated, or its instance removed.
+2. It queries for documents that already have the values. If a reservation was never released, its write may still be
+   under way. The value is then *in doubt*: every instance is asked, and it counts as taken while one is silent.
 3. It writes the transaction.
-4. It releases the reservations, and records in them the id and the change vector of its write.
-
-Released reservations expire after a time in which replication has long brought their writes to every node.
+4. It releases the reservations, which deletes them. Shards are strong, so every later query sees the write.
 """
 
 from __future__ import annotations
@@ -20,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 from collections.abc import Callable
-from datetime import timedelta
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
@@ -34,11 +30,10 @@ from pynori.api.records import ReceivedResult
 from pynori.api.unique_values import Value
 from pynori.client import unique_checks
 from pynori.client.http import database_path
-from pynori.client.node import Call, Node
+from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.client.unique_checks import Claim
 from pynori.documents.unique_rules import PossibleOwners, UniqueRule
-from pynori.documents.wire import counts_of, covers, merged
 from pynori.errors import (
     ClusterTransactionConcurrency,
     NodesNotReachable,
@@ -50,7 +45,7 @@ from pynori.errors import (
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.backoff import Backoff
-from pynori.runtime.time.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock
 
 _clock = SystemClock()
 
@@ -58,8 +53,6 @@ _clock = SystemClock()
 class Reservation(msgspec.Struct, rename="pascal"):
     """The compare-exchange value that is stored for one unique value."""
 
-    id: str = ""  # of the document that was last written with the value
-    change_vector: str = ""  # of that write
     until: float = 0  # The end of the lease of the client that is writing the value, in seconds since 1970.
     pending_id: str = ""  # of the document that is being written. "": unknown, or there were several attempts.
 
@@ -83,12 +76,7 @@ def write_reserved(
         _check(router, backend, transaction, claims, earlier)
         index = exchange.extend_if_late(earlier, index)
         results = write()
-        written = {
-            folded(command.id) or str(position): result
-            for position, (command, result) in enumerate(zip(transaction.commands, results, strict=True))
-        }
-        owners = {key: written[folded(id)] for key, id in ids.items()}
-        released = {key: Reservation(owner.id, owner.change_vector) for key, owner in owners.items()}
+        released = dict.fromkeys(ids, Reservation())
         return results
     except (OutcomeNotKnown, TimeoutExpired):
         released = {}  # The write may be stored, so its values stay in doubt.
@@ -114,23 +102,28 @@ def _check(
 ) -> None:
     """Raise DuplicateValue if another document has a claimed value, or may have it on an instance that is silent."""
     rewritten = {folded(command.id) for command in transaction.commands if command.id[-1:] not in ("", "/", "|")}
-    written = {key: last for key, last in earlier.items() if last.change_vector and folded(last.id) not in rewritten}
-    lacking: set[str] = set()
-    checker = _Checker(router, backend.name, written, lacking.add)
-    unique_checks.check(checker.find, backend, transaction, claims)
+    unique_checks.check(partial(_find_owners, router, backend.name), backend, transaction, claims)
     unreleased = {key for key, last in earlier.items() if last.until and folded(last.pending_id) not in rewritten}
-    if not (lacking or unreleased):
+    if not unreleased:
         return
-    keys = {value: key for value in claims if (key := _key_of(value)) in lacking or key in unreleased}
+    keys = {value: key for value in claims if (key := _key_of(value)) in unreleased}
     everywhere = _AllInstances(router, backend.name)
     unique_checks.check(everywhere.find, backend, transaction, {value: claims[value] for value in keys})
     if everywhere.silent_nodes:
         backend.require_versions(transaction)
         value = next(iter(keys))
-        last = earlier[keys[value]]
-        raise _doubt(
-            value, claims[value], last.id if keys[value] in lacking else last.pending_id, everywhere.silent_nodes
-        )
+        raise _doubt(value, claims[value], earlier[keys[value]].pending_id, everywhere.silent_nodes)
+
+
+def _find_owners(router: Router, database: str, rule: UniqueRule, values: list[list[msgspec.Raw]]) -> list[msgspec.Raw]:
+    """Return at least the documents that have some values. Raises RequestTimeout and IndexDoesNotExist."""
+    timeout_ms = router.options.timeout_ms
+    query = msgspec.json.encode({**rule.owners_query(values), **waiting(timeout_ms)})
+    reply, _ = router.send(Call("POST", database_path(database, "/queries"), query, timeout_ms))
+    found = msgspec.json.decode(reply.body, type=PossibleOwners)
+    if found.is_stale:
+        raise RequestTimeout(f"the index '{rule.name}' is still stale. Retry the write.")
+    return found.results
 
 
 def _doubt(value: Value, claim: Claim, owner: str, silent_nodes: set[str]) -> PynoriError:
@@ -217,10 +210,9 @@ class _Exchange:
     def put(self, values: dict[str, tuple[int, Reservation]]) -> int:
         """Store reservations, each given with the index that it must still have, and return their new index.
 
-        A reservation with neither a lease nor an id is deleted.
+        A reservation without a lease is deleted.
         """
-        expires = wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))
-        commands = [_command(key, index, reservation, expires) for key, (index, reservation) in values.items()]
+        commands = [_command(key, index, reservation) for key, (index, reservation) in values.items()]
         if not commands:
             return 0
         path = database_path(self._database, "/bulk_docs", {"raft-request-id": SystemRand().random_bytes(16).hex()})
@@ -228,11 +220,10 @@ class _Exchange:
         return int(self._router.send(Call("POST", path, body))[0].json()["TransactionIndex"])
 
 
-def _command(key: str, index: int, reservation: Reservation, expires: str) -> dict[str, Any]:
-    if not (reservation.until or reservation.id):
+def _command(key: str, index: int, reservation: Reservation) -> dict[str, Any]:
+    if not reservation.until:
         return {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
-    metadata = {} if reservation.until else {"@metadata": {"@expires": expires}}
-    return {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": reservation, **metadata}}
+    return {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": reservation}}
 
 
 class _AllInstances:
@@ -251,54 +242,3 @@ class _AllInstances:
         found = msgspec.json.decode(reply.body, type=PossibleOwners)
         self.silent_nodes.update(found.silent_nodes)
         return found.results
-
-
-class _Checker:
-    """Sends the queries that look for documents with the unique values.
-
-    It accepts a response only from a node that it has asked for the writes which the earlier reservations name.
-    """
-
-    def __init__(
-        self, router: Router, database: str, earlier: dict[str, Reservation], note_lacking: Callable[[str], None]
-    ) -> None:
-        """`note_lacking` is called with the key of each reservation whose write the node lacks."""
-        self._router = router
-        self._database = database
-        self._earlier = earlier
-        self._note_lacking = note_lacking
-        self._node: Node | None = None  # The node that was asked for those writes.
-
-    def find(self, rule: UniqueRule, values: list[list[msgspec.Raw]]) -> list[msgspec.Raw]:
-        """Raises RequestTimeout if the index does not catch up in time, and IndexDoesNotExist if it was deleted."""
-        query = {**rule.owners_query(values), **waiting(self._router.options.timeout_ms)}
-        found = msgspec.json.decode(self.ask(msgspec.json.encode(query)), type=PossibleOwners)
-        if found.is_stale:
-            raise RequestTimeout(f"the index '{rule.name}' is still stale. Retry the write.")
-        return found.results
-
-    def ask(self, query: bytes) -> bytes:
-        """Return the response to a query. The router may change nodes at any time, as it does in a resharding."""
-        options = self._router.options
-        call = Call("POST", database_path(self._database, "/queries"), query, options.timeout_ms)
-        deadline_ms = _clock.monotonic_ms() + options.timeout_ms
-        while True:
-            if self._earlier and self._node is None:
-                self._node = self._check_node()
-            reply, node = self._router.send(call)
-            if self._node in (None, node):
-                return reply.body
-            self._node = None
-            if _clock.monotonic_ms() >= deadline_ms:
-                raise RequestTimeout("requests changed nodes while a unique value was being checked. Retry the write.")
-
-    def _check_node(self) -> Node:
-        """Return the node that takes requests now, after noting the earlier writes that it lacks."""
-        reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
-        statistics = reply.json()
-        node_vector = counts_of(statistics["DatabaseChangeVector"] or "")
-        node_vector = merged(node_vector, counts_of(statistics.get("ClusterWideChangeVector", "")))
-        for key, reservation in self._earlier.items():
-            if not covers(node_vector, counts_of(reservation.change_vector)):
-                self._note_lacking(key)
-        return node

@@ -21,7 +21,7 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer
 from pynori.client.router import Router
 from pynori.documents.unique_rules import UniqueRule, UniqueState
-from pynori.documents.wire import RESERVED_MARK, WRITER_MARK
+from pynori.documents.wire import WRITER_MARK
 from pynori.errors import IndexDoesNotExist, PreconditionFailed, RouteNotFound
 from pynori.runtime.scheduling import threads
 
@@ -89,8 +89,7 @@ class UniqueWrites:
 
             if not (claims := claims_of(self._backend, duties.rules, transaction)):
                 return send(duties.marks)
-            marks = f"{duties.marks}-{RESERVED_MARK}"
-            return write_reserved(self._router, self._backend, transaction, claims, lambda: send(marks))
+            return write_reserved(self._router, self._backend, transaction, claims, lambda: send(duties.marks))
 
         return self.with_duties(attempt)
 

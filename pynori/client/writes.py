@@ -48,7 +48,6 @@ from pynori.documents.wire import (
     NOT_STORED,
     PATIENCE_KEY,
     QUERY_KEY,
-    RESERVED_MARK,
     STAGED_KEY,
     STORED,
     UNIQUE_KEY,
@@ -394,8 +393,7 @@ def _send(
     else:
         body = bulk.json
         document_id = commands[0].id
-        if RESERVED_MARK not in unique.split("-"):  # Reservations need the change vector of each document.
-            query_parts.append(f"{IDS_ONLY_KEY}=true")
+        query_parts.append(f"{IDS_ONLY_KEY}=true")
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
         query_parts.append(_replicas_query(router))

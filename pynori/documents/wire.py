@@ -42,7 +42,6 @@ UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"
 WRITER_MARK = "w"  # among those marks: the client needs to know no rule that one writer enforces for all writes
-RESERVED_MARK = "r"  # among those marks: the batch writes values that the client has reserved
 # The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 MSGPACK = "application/msgpack"

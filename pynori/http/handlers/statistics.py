@@ -25,12 +25,8 @@ def healthcheck(request: Request) -> Response:
 
 
 def summary(request: Request) -> Response:
-    """Return the statistics of the database. With `clusterWide=true`, also which cluster-wide writes it has applied."""
-    opened = request.open_database()
-    shape = summary_shape(request)
-    if request.flag("clusterwide"):
-        shape["ClusterWideChangeVector"] = opened.transactions.applied_vector
-    return json_response(shape, fields=ticket_field(request))
+    """Return the statistics of the database."""
+    return json_response(summary_shape(request), fields=ticket_field(request))
 
 
 async def detailed(request: Request) -> Response:
