@@ -30,6 +30,7 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.documents import receipts
 from pynori.documents.contents import CONTENT_NAME
 from pynori.documents.database import Database, Outgoing
+from pynori.documents.shared_entry import shared_id
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.replication import forks, messages
 from pynori.replication.contents import send_contents
@@ -411,16 +412,17 @@ class OutgoingLink:
     def _told(self, vector: str) -> str:
         """Return the entries of this database's vector that the receiver may merge into its own.
 
-        If this database is a shard, an external receiver gets only this instance's own entry. A shard has only its own
-        buckets of the writes that another id counts, so a receiver that took that entry would ignore the versions that
-        the other shards have yet to send. A successor gets no entries here, because it gets its vector when it replaces
-        the shard.
+        If this database is a shard, an external receiver gets only the entries of this instance and of its sequence. A
+        shard has only its own buckets of the writes that another id counts, so a receiver that took that entry would
+        ignore the versions that the other shards have yet to send. A successor gets no entries here, because it gets
+        its vector when it replaces the shard.
         """
         if self.destination.successor:
             return ""
         if self.destination.is_internal or self._database.options.buckets is None:
             return vector
-        return next((entry for entry in vector.split(", ") if entry.endswith(f"-{self._database.id}")), "")
+        own_ids = (self._database.id, shared_id(self._database))
+        return ", ".join(entry for entry in vector.split(", ") if entry.partition("-")[2] in filter(None, own_ids))
 
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
         """Read the next items that the receiver lacks, within the limits of a batch and the link's delay."""

@@ -122,7 +122,7 @@ async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
         if batch:
             conflicts += (await database.apply_batch(batch)).conflicts
         if revisions:
-            await database.submit_accepted(revisions)
+            await database.submit_here(revisions, is_accepted=True)  # A shard may not serve until it is repaired.
 
 
 @with_our_errors

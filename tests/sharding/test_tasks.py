@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 from pyarrow import parquet
 
+from pynori.documents.wire import counts_of
 from tests.sharding.databases import Db, Refused
 from tests.sharding.test_subscriptions import things
 from tests.waiting import wait_until
@@ -115,6 +116,17 @@ def test_shards_share_a_sql_table_and_a_parquet_folder(db, tmp_path):
         assert sorted(parquet.read_table(folder / "Rows")["_id"].to_pylist()) == ids
         (failure,) = db.ask("GET", "/etl/failures", configurationName="etl")["Results"]
         assert "'Extra' of 'Rows' must be declared" in failure["Error"]
+
+
+def test_an_external_target_learns_the_entry_that_the_members_of_a_shard_share(cluster, plain):
+    """Otherwise the next member that runs the task would send everything again."""
+    with cluster.database(2, 3) as db:
+        replicate(db, plain)
+        ids = things(db, range(10))
+        wait_until(partial(has_exactly, plain, ids))
+        documents = db.ask("GET", "/docs", id=ids)["Results"]
+        written = {id for document in documents for id in counts_of(document["@metadata"]["@change-vector"])}
+        wait_until(lambda: written <= counts_of(plain.ask("GET", "/stats")["DatabaseChangeVector"]).keys())
 
 
 def test_external_replication_follows_reshardings_at_both_ends(cluster, plain):

@@ -159,5 +159,5 @@ class Balancer:
 
 def _is_at_rest(group: Shard) -> bool:
     topology = group.topology
-    is_changing = topology.promotables or topology.rehabs or topology.moves
+    is_changing = topology.promotables or topology.rehabs or topology.moves or topology.awaited
     return group.state is sharding.State.SERVING and not is_changing and not topology.paused

@@ -80,6 +80,7 @@ def _advice_for_database(record: Record) -> Iterator[str]:
         yield (
             f"Database '{database}' has replicas and names no consistency, so it will become strong. That needs all "
             "its nodes, waits until its conflicts are resolved, and holds its writes while the copies are compared. "
+            "It then serves only with a majority, so a cluster of two nodes has no failover. "
             f"To keep it multi-master, run `{format_group_command('consistency', database, 'eventual')}` before the "
             "upgrade, or start all nodes with `--consistency eventual`."
         )
