@@ -311,7 +311,8 @@ def test_settings(page: Page, scenario: Scenario, database: str) -> None:
     record = scenario.ask(1, "GET", f"/databases/{database}/admin/record")
     assert record["Client"]["ReadBalanceBehavior"] == "RoundRobin"
     assert record["Revisions"]["Collections"]["Users"]["MinimumRevisionAgeToKeep"] == "1.12:00:00"
-    assert (record["Expiration"]["Disabled"], record["Settings"]) == (False, {"Limits.MaxSizeInMb": "500"})
+    assert record["Expiration"]["Disabled"] is False
+    assert record["Settings"] == {"Limits.MaxSizeInMb": "500", "Replication.Consistency": "Eventual"}
 
 
 def test_server(page: Page, scenario: Scenario, database: str, dead_url: str) -> None:

@@ -240,6 +240,9 @@ def test_everyday_jobs(page: Page, cluster: Scenario, database: str, outsider: s
 
 
 def test_sharding_a_database(page: Page, cluster: Scenario, database: str) -> None:
+    status = f"/admin/databases/consistency?name={database}"
+    cluster.ask(1, "POST", f"{status}&mode=strong")  # A multi-master database cannot be sharded.
+    until(lambda: cluster.ask(1, "GET", status)["Consistency"] == "Strong")
     visit(page, cluster.url(1), "databases/group", database=database)
     press(page, "Shard the database")
     page.get_by_label("Number of shards").fill("2")

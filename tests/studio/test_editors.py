@@ -286,7 +286,8 @@ def test_a_setting_a_connection_string_and_a_subscription_show_a_concurrent_chan
     press(page, "Merge both changes")
     press(page, "Save")
     expect_notice(page, "The limits were saved")
-    assert database.stored("settings") == {"Limits.MaxSizeInMb": "900", "Limits.MaxConnections": "50"}
+    limits = {"Limits.MaxSizeInMb": "900", "Limits.MaxConnections": "50"}
+    assert database.stored("settings") == limits | {"Replication.Consistency": "Eventual"}
 
     database.connect("far", "first")
     database.open("tasks", view="Connection strings")

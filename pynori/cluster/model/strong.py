@@ -119,11 +119,11 @@ def setting_of(record: Mapping[str, Any]) -> str:
     settings = record.get("Settings")
     if not isinstance(settings, dict):
         return ""
-    value = next((value for name, value in settings.items() if _is_setting(name)), None)
+    value = next((value for name, value in settings.items() if is_consistency_setting(name)), None)
     return str(value or "").strip().capitalize()
 
 
-def _is_setting(name: str) -> bool:
+def is_consistency_setting(name: str) -> bool:
     return name.strip().lower() == SETTING.lower()
 
 
@@ -170,7 +170,9 @@ def is_converting(record: Mapping[str, Any]) -> bool:
 
 def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any]:
     """Return a copy of a database's settings that asks for a mode."""
-    return {name: value for name, value in (settings or {}).items() if not _is_setting(name)} | {SETTING: mode}
+    return {name: value for name, value in (settings or {}).items() if not is_consistency_setting(name)} | {
+        SETTING: mode
+    }
 
 
 def with_default_setting(record: Mapping[str, Any], server_mode: str) -> dict[str, Any]:
@@ -185,7 +187,7 @@ def with_default_setting(record: Mapping[str, Any], server_mode: str) -> dict[st
 
 def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
     """Return a database's settings with the mode in its usual spelling, or raise InvalidArgument."""
-    values = [str(value) for name, value in settings.items() if _is_setting(name) and value is not None]
+    values = [str(value) for name, value in settings.items() if is_consistency_setting(name) and value is not None]
     modes = {value.strip().capitalize() for value in values}
     if len(modes) > 1 or not modes <= {STRONG, EVENTUAL}:
         given = " and ".join(f"'{value[:40]}'" for value in values[:2])

@@ -17,6 +17,7 @@ from typing import Any
 
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
+from pynori.cluster.model.strong import is_consistency_setting
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
 from pynori.dumps.merging import SEPARATOR, merge_configuration, replaced_rules
@@ -95,7 +96,8 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
         elif field == "Settings":
             dumped[field] = [{name: setting} for name, setting in record[field].items() if _is_portable(name)]
             for name in filterfalse(_is_portable, record[field]):
-                result.leave_out(KIND, f"setting '{name}'", "only index settings are exported")
+                if not is_consistency_setting(name):  # Like the number of copies, it is the target's choice.
+                    result.leave_out(KIND, f"setting '{name}'", "only index settings are exported")
         elif field in CODE:
             for name, definition in record[field].items():
                 dump_field = field if code_checks.is_csharp(definition["Code"]) else OWN_PREFIX + field

@@ -162,6 +162,7 @@ class Plan:
             weights |= {name: weight / 40 for name, weight in commands.items() if chance.random() < 0.6}
         elif theme == "conversions":
             weights["convert"] = 0.3
+            del weights["register"]  # A database with a unique rule cannot become multi-master.
         machines = chance.choice((3, 3, 4, 5))
         return cls(
             machines=machines,

@@ -171,6 +171,7 @@ class StrongWorld(World):
 
     def run(self) -> Result:
         options, timeout_ms, backlog_bytes, forwards_writes = tuning = self._choose_tuning()
+        rules = [] if "convert" in self.plan.weights else [UNIQUE_RULE]
         find_target = forwarding.find_target if forwards_writes else lambda request, tag: None
         with (
             mock.patch("pynori.documents.database.DocumentWriter", GatedWriter),
@@ -178,7 +179,7 @@ class StrongWorld(World):
             mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
             mock.patch("pynori.server.strong.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
             # No index runs here, so the rule cannot come from a definition.
-            mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: [UNIQUE_RULE]),
+            mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: rules),
             mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
             mock.patch.object(forwarding, "find_target", find_target),
             mock.patch.object(strong, "GROUPS_MAX", self.groups_max),

@@ -19,6 +19,8 @@ PLAIN = replace(
     faults_per_s=0.4,
 )
 SLIPS = dict.fromkeys(("remove instance", "add instance again", "repair everywhere"), 0.1)
+# A database with a unique rule cannot become multi-master.
+WITHOUT_RULE = {name: weight for name, weight in PLAIN.weights.items() if name != "register"}
 # Each plan comes with something that must have happened in its run.
 PLANS = {
     "three members": (PLAIN, "cluster transfer committed"),
@@ -26,7 +28,7 @@ PLANS = {
     "an old copy": (replace(PLAIN, armed=("old copy",)), "fault: set back"),
     "a lost disk": (replace(PLAIN, is_operated=True, mishap="emptied node"), "fault: emptied node"),
     "an operator": (replace(PLAIN, is_operated=True, weights=PLAIN.weights | SLIPS), "operator done"),
-    "conversions": (replace(PLAIN, weights=PLAIN.weights | {"convert": 0.15}), "conversion"),
+    "conversions": (replace(PLAIN, weights=WITHOUT_RULE | {"convert": 0.15}), "conversion"),
 }
 
 

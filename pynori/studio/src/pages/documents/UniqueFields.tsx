@@ -13,16 +13,16 @@ interface Rule {
 }
 
 export function UniqueFields({ database }: { database: string }) {
-  const answer = useAnswer<{ Rules: Rule[]; HasOneWriter: boolean }>({ path: databasePath(database, "unique") });
+  const answer = useAnswer<{ Rules: Rule[]; NeedsReservations: boolean }>({ path: databasePath(database, "unique") });
   return (
     <>
       <Heading title="Unique fields" note="Values that no two documents of a collection may share" />
       <Loaded answer={answer}>
-        {({ Rules: rules, HasOneWriter: hasOneWriter }) => (
+        {({ Rules: rules, NeedsReservations: needsReservations }) => (
           <>
-            {rules.length > 0 && !hasOneWriter && (
+            {rules.length > 0 && needsReservations && (
               <p class="note warning">
-                Several nodes or shards take writes to this database. Only the writes of <code>pynori.open</code> are
+                Several shards take writes to this database. Only the writes of <code>pynori.open</code> are
                 checked against all of them.
               </p>
             )}
