@@ -160,7 +160,8 @@ def test_a_subscription_goes_on_from_its_position_in_each_shard(db, plain, tmp_p
     new_ids = [result["@id"] for result in db.store({f"new/{number}": {} for number in range(9)})]
     with restored(db, back_up(db, tmp_path)) as copy:
         assert first_batch(copy) == new_ids
-    assert plain.ask("POST", "/smuggler/import", db.send("POST", "/smuggler/export").body)["LeftOut"] == []
+    (left_out,) = plain.ask("POST", "/smuggler/import", db.send("POST", "/smuggler/export").body)["LeftOut"]
+    assert "the position of" in str(left_out)
     assert [state["SubscriptionName"] for state in plain.ask("GET", "/subscriptions")["Results"]] == ["things"]
 
 
