@@ -102,6 +102,8 @@ def test_the_majority_is_down(page: Page, cluster: Scenario, fault: str) -> None
     for node in (2, 3):
         getattr(cluster, fault)(node)
     until(lambda: "B, C" in (cluster.ask(1, "GET", "/databases?name=Ledger")["Condition"] or ""))
+    # The cluster notices the two nodes one after the other, and independently of the log of Ledger.
+    until(lambda: "B, C" in (cluster.ask(1, "GET", "/databases?name=Notes")["Condition"] or ""))
     refusal = stated(cluster, "Ledger", "unavailable")
     assert "refuses requests" in refusal
     visit(page, cluster.url(1), "databases")
