@@ -333,8 +333,8 @@ def test_backups_keep_positions_and_dumps_definitions(source: str, url: str, tmp
             assert drained(db, "s") == ["orders/3", "orders/4"]
     for target in (f"{url}-imported", str(tmp_path / "imported")):
         pynori.open(target).close()
-        for _ in range(2):
-            run_verb("import", tmp_path / "db.ravendbdump", *named(target))
+        for code in (exit_codes.PARTLY_DONE, exit_codes.DONE):  # The first import reports the lost position.
+            run_verb("import", tmp_path / "db.ravendbdump", *named(target), code=code)
         with pynori.open(target) as db:
             assert drained(db, "s") == ["orders/2", "orders/3"]
 
