@@ -22,8 +22,8 @@ export function UniqueFields({ database }: { database: string }) {
           <>
             {rules.length > 0 && needsReservations && (
               <p class="note warning">
-                Several shards take writes to this database. Only the writes of <code>pynori.open</code> are
-                checked against all of them.
+                Several shards take writes to this database. Only the writes of <code>pynori.open</code> are checked
+                against all of them.
               </p>
             )}
             <List
