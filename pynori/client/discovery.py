@@ -6,7 +6,7 @@ while all the nodes that it names are down. If the database does not exist and t
 it.
 
 Addresses are reused, and an unrelated cluster can have a database of the same name. So every request names the cluster
-that it is meant for, and only the given addresses, all together, can lead a program to another one.
+that it is meant for, and an open database never moves to another one.
 """
 
 from __future__ import annotations
@@ -186,20 +186,14 @@ class Discovery:
     def again(self, silent: set[str]) -> Topology | None:
         """Ask the given addresses other than `silent` for the topology, after all known nodes have failed.
 
-        The result is of the present cluster, unless all given addresses lead to one other. It is None if they
-        supply neither.
+        Return None if none of them has the database in the present cluster.
         """
-        others: list[Topology] = []
         for address in self._given:
             if str(address) in silent:
                 continue
             with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
-                topology = self.ask(Node(address, self.tls))
-                if not self.cluster_id or topology.cluster_id in (self.cluster_id, ""):
-                    return topology
-                others.append(topology)
-        is_replaced = len(others) == len(self._given) and len({other.cluster_id for other in others}) == 1
-        return others[0] if is_replaced else None
+                return self.ask(Node(address, self.tls, self.cluster_id))
+        return None
 
     def ask(self, node: Node) -> Topology:
         """Ask one node for the topology, with a short timeout. Raises NoAnswer, DatabaseDoesNotExist or Forbidden."""

@@ -60,7 +60,6 @@ from pynori.errors import (
     WrongShard,
 )
 from pynori.runtime.net.address import Address
-from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock
@@ -299,7 +298,7 @@ class Router:
         with self._lock:
             if topology.etag < self._strong_etag:
                 return
-            self._discovery.cluster_id = topology.cluster_id or self._discovery.cluster_id
+            self._discovery.cluster_id = self._discovery.cluster_id or topology.cluster_id
             known_nodes = {node.url: node for node in self.nodes}
             nodes = []
             for listed_node in topology.nodes:
@@ -352,11 +351,10 @@ class Router:
     def _candidates(self, is_balanced: bool, shard: Shard | None, lacking_urls: set[str]) -> Iterator[Node]:
         """Yield each node once, best first, including those that a new topology adds meanwhile.
 
-        The caller adds to `lacking_urls` the nodes that respond without the database. They may be of a new cluster.
+        The caller adds to `lacking_urls` the nodes that respond without the database. They may still know the topology.
         """
         self._used_ms = _now_ms()
         nodes = self.nodes
-        cluster_id = self._discovery.cluster_id
         if len(nodes) > 1:
             self._return_to_preferred()
         tried: set[str] = set()
@@ -376,12 +374,6 @@ class Router:
                 return
             if (topology := self._discovery.again(tried - lacking_urls)) is not None:
                 self._follow(topology)
-            if cluster_id and self._discovery.cluster_id != cluster_id:
-                tried.clear()
-                if len(nodes) > 1:  # A single server in memory is a new cluster after each of its starts.
-                    warn_caller(
-                        f"the database '{self._name}' is now that of another cluster, to which its address leads"
-                    )
 
     def _return_to_preferred(self) -> None:
         """Now and then, wait briefly for the preferred node to get what this client has written to another node.

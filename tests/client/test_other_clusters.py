@@ -71,23 +71,21 @@ def test_a_remembered_address_does_not_open_another_cluster(relays, server, give
         pynori.open(url, topology_cache=tmp_path)
 
 
-def test_a_program_follows_the_cluster_that_has_replaced_its_own(relays, server, give_away):
-    first = relays[0]
-    url = made_on(first, "A")
+@pytest.mark.parametrize("tags", ["A", "AB"])
+def test_a_handle_never_follows_the_cluster_that_has_replaced_its_own(relays, server, give_away, tags):
+    first, second, _ = relays
+    url = made_on(first, tags)
     with pynori.open(url) as db, open_stranger(server, url) as replacement:
         db.put("owners/1", {"name": "ours"})
-        give_away(first)
-        db.backend.router.nodes[0].close()
-        db.put("orders/1", {})
-        assert db.get("owners/1") == {"name": "stranger"}
-        assert "orders/1" in replacement
-
-
-def test_a_program_is_warned_when_it_leaves_a_cluster_of_several_nodes(relays, server, give_away):
-    first, second, _ = relays
-    url = made_on(first, "AB")
-    with pynori.open(url) as db, open_stranger(server, url):
         second.is_cut = True
         give_away(first)
-        with pytest.warns(RuntimeWarning, match="another cluster"):
-            assert db.get("owners/1") == {"name": "stranger"}
+        for node in db.backend.router.nodes:
+            node.close()
+        for call in (lambda: db.put("orders/1", {}), lambda: db.get("owners/1")) * 2:
+            with pytest.raises(
+                (errors.DatabaseDoesNotExist, errors.NodesNotReachable), match="open the database again"
+            ):
+                call()
+        assert "orders/1" not in replacement
+    with pynori.open(url, topology_cache=False) as reopened:
+        assert reopened.get("owners/1") == {"name": "stranger"}
