@@ -22,23 +22,24 @@ _READING_OPERATIONS = frozenset((
 ))  # fmt: skip
 
 
-def _refuse(*arguments: Any, **keywords: Any) -> NoReturn:
-    raise ReadOnly("the database was opened with read_only=True. Open it without that option to change it.")
-
-
 class ReadOnlyBackend(Backend):
     """Overrides the writes of the backend class that follows it among the bases."""
 
+    refusal = "the database was opened with read_only=True. Open it without that option to change it."
+
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.operations = cast("Operations", _ReadOnlyOperations(self.operations))
+        self.operations = cast("Operations", _ReadOnlyOperations(self.operations, self.refusal))
+
+    def _refuse(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        raise ReadOnly(self.refusal)
 
     put = edit = upsert = increment = stage = new_id = new_ids = _refuse
     put_indexes = delete_index = checkpoint = worker_socket = _refuse
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         if transaction.commands:
-            _refuse()
+            self._refuse()
         self.confirm_reads(transaction)
         return []
 
@@ -52,15 +53,19 @@ class ReadOnlyBackend(Backend):
 
     def declare_rule(self, rule: UniqueRule) -> None:
         if stored_form(rule, self.unique_rules()) is None:
-            _refuse()
+            self._refuse()
 
 
 class _ReadOnlyOperations:
-    def __init__(self, operations: Operations) -> None:
+    def __init__(self, operations: Operations, refusal: str) -> None:
         self._operations = operations
+        self._refusal = refusal
+
+    def _refuse(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        raise ReadOnly(self._refusal)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._operations, name) if name in _READING_OPERATIONS else _refuse
+        return getattr(self._operations, name) if name in _READING_OPERATIONS else self._refuse
 
     def expire(self, ids: list[str]) -> ExpiryResult:
         """Delete nothing, and leave it to the caller's clock which documents have expired."""

@@ -56,21 +56,21 @@ def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = F
 
 
 def must_stay_unchanged(folder: Path, key: Key | None) -> bool:
-    """Return whether a command that only reads has to open a folder read-only, since it would otherwise upgrade it."""
+    """Return whether a command that only reads has to open a folder read-only: it is old, or a strong member."""
     if not filesystem.is_file(folder / DATA_FILE):
         return False
-    from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+    from pynori.embed.store import is_member_folder
     from pynori.upgrade.documents import is_old_but_readable
 
-    return is_old_but_readable(folder, key)
+    return is_member_folder(folder, key) or is_old_but_readable(folder, key)
 
 
 @contextmanager
 def requiring_whole_database(only_reads: bool) -> Iterator[None]:
     """Keep the folder of one member of a strong database, if the block opens one, from passing for the database.
 
-    It may be all that is left. So a command that only reads may use it, and exits with 8. One that writes is refused,
-    because the node would put its writes aside.
+    It may be all that is left. So a command that only reads may use it, and exits with 8. One that writes is refused
+    before it begins its work.
     """
     try:
         with warnings.catch_warnings(record=True) as caught:

@@ -33,13 +33,14 @@ from pynori.cluster.recovery.copy_hold import is_unconfirmed_copy
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.purging import Purger
-from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
+from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, is_member_folder, server_indexes_of
 from pynori.errors import DatabaseInUse, InvalidArgument, OperationFailed
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folder_names import owner_of, resolve
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
+from pynori.upgrade.documents import is_old_but_readable
 
 
 class Held(Protocol):
@@ -52,6 +53,16 @@ class Held(Protocol):
 
     def snapshot(self) -> DocumentSnapshot: ...
     def while_still(self, index: Path, call: Callable[[], object]) -> bool: ...
+
+
+def may_back_up_read_only(directory: Path, key: Key | None) -> bool:
+    """Return whether a folder that is open for reading may be backed up, which writes to the state of its server.
+
+    A member of a strong database is never open for writing, so it may, unless that would upgrade the state.
+    """
+    if data_directory_of(directory) is None:
+        return True
+    return is_member_folder(directory, key) and not is_old_but_readable(directory, key)
 
 
 def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summary:

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Unpack
 
+import msgspec
 from pynori_core.documents import DocumentStore
 from pynori_core.writer import DocumentWriter
 
@@ -22,7 +23,7 @@ from pynori.api.database import Database
 from pynori.api.options import Keywords, Options
 from pynori.api.records import Written
 from pynori.embed.held import Held
-from pynori.embed.store import MEMORY, NODE_TAG, bind_folder, disk_errors, make_store
+from pynori.embed.store import MEMORY, NODE_TAG, bind_folder, disk_errors, is_member_folder, make_store
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.reporting.callers import warn_caller
@@ -49,11 +50,14 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     directory = Path(os.path.expanduser(text) if not os.path.lexists(text) else text)
     folder = bind_folder(directory, options.create and not options.read_only)
     with disk_errors(directory):
-        if options.read_only:
-            from pynori.embed.reader import Reader
+        is_member = is_member_folder(directory, options.database_key)
+        if is_member or options.read_only:
+            from pynori.embed.reader import MemberReader, Reader
 
-            rejoin: type[Joined] = Reader
-            database = EmbeddedDatabase(Reader.open(folder, options), directory, options)
+            options = msgspec.structs.replace(options, read_only=True)
+            reader = MemberReader if is_member else Reader
+            rejoin: type[Joined] = reader
+            database = EmbeddedDatabase(reader.open(folder, options), directory, options)
         else:
             rejoin = Joined
             database = EmbeddedDatabase(open_folder(folder, options), directory, options)

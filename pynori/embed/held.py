@@ -645,10 +645,10 @@ class Held(Backend):
     @with_our_errors
     def back_up(self, order: bytes) -> str:
         """Make the backup that the JSON of a BackupOrder asks for. Returns the path of the file in its destination."""
-        from pynori.embed.backups import back_up
+        from pynori.embed.backups import back_up, may_back_up_read_only
 
         assert self._directory is not None
-        if self._options.read_only and data_directory_of(self._directory) is not None:
+        if self._options.read_only and not may_back_up_read_only(self._directory, self.key):
             raise ReadOnly(
                 "this server's folder awaits an upgrade, or was opened read-only, and a backup or a copy of it writes "
                 "to the server's state. Back it up with the release that made it, or run `pynori upgrade` first."

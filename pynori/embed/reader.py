@@ -22,6 +22,7 @@ from pynori.api.snapshot import SnapshotSource
 from pynori.embed.channel import Channel
 from pynori.embed.held import Held
 from pynori.embed.joined import Effect, Joined, find_holder
+from pynori.embed.store import MEMBER_REFUSAL
 from pynori.errors import DatabaseClosed, DatabaseInUse, PynoriError
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.net.local_sockets import FileLock
@@ -115,3 +116,9 @@ def _read_or_connect(folder: BoundFolder, options: Options) -> tuple[Held | Chan
         held = Held.open(folder, options, create=False)
         return held, held.id
     return find_holder(folder, options, lambda lock: Held.open(folder, options, create=False))
+
+
+class MemberReader(Reader):
+    """The backend of a member of a strong database, which is read-only whatever the program has asked for."""
+
+    refusal = MEMBER_REFUSAL

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from pynori_core import base
@@ -25,6 +25,7 @@ from pynori.errors import (
     IncompleteResult,
     InvalidArgument,
     PynoriError,
+    ReadOnly,
     StorageFailed,
     WrongKey,
     from_engine,
@@ -44,6 +45,10 @@ DEFINITIONS = "indexes.json"
 CONFIGURATION = "configuration.json"
 INDEXES = "Indexes"
 PROBE = "embedding.json"
+MEMBER_REFUSAL = (
+    "this folder is a member of a strong database, and only its server may change it. Write through the server's URL, "
+    "or make an independent database with `pynori copy`."
+)
 
 
 @contextmanager
@@ -82,7 +87,7 @@ def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
 def open_store(directory: Path, create: bool, key: Key | None = None, read_only: bool = False) -> DocumentStore:
     """Open the database in a folder. If the folder is missing or empty and `create` is set, create one.
 
-    Raises DatabaseInUse, DatabaseDoesNotExist, IncompleteResult, InvalidArgument, WrongKey or StorageFailed.
+    Raises DatabaseInUse, DatabaseDoesNotExist, IncompleteResult, InvalidArgument, ReadOnly, WrongKey or StorageFailed.
     """
     location = real_path(directory)
     if not read_only:
@@ -98,7 +103,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
             with ExitStack() as opened:
                 opened.callback(store.close)
                 _refuse_shard(store, location)
-                _warn_of_strong_member(store, location)
+                _require_reading_of_member(store, location, read_only)
                 opened.pop_all()
             return store
         if filesystem.exists(directory / "PYNORI"):
@@ -135,16 +140,41 @@ def server_indexes_of(directory: Path) -> Path:
     return directory / ".." / ".." / INDEXES / real_path(directory).name
 
 
-def _warn_of_strong_member(store: DocumentStore, directory: Path) -> None:
-    if not store.position(STRONG_EPOCH) or store.position(STRONG_COMMIT_ID) == UNGATED_COMMIT_ID:
+def is_member_folder(directory: Path, key: Key | None) -> bool:
+    """Return whether a folder is a member of a strong database, without changing it.
+
+    The result is False if the files cannot be read now. Opening them then reports why.
+    """
+    if not _is_instance(directory):
+        return False
+    try:
+        with closing(DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=True)) as store:
+            return _follows_log(store)
+    except EngineError:
+        return False
+
+
+def _is_instance(directory: Path) -> bool:
+    """Return whether a server would open this folder, to which or from which a symbolic link may lead."""
+    paths = (directory.absolute(), directory.resolve())
+    return any(path.suffix != ".old" and data_directory_of(path) is not None for path in paths)
+
+
+def _follows_log(store: DocumentStore) -> bool:
+    return bool(store.position(STRONG_EPOCH)) and store.position(STRONG_COMMIT_ID) != UNGATED_COMMIT_ID
+
+
+def _require_reading_of_member(store: DocumentStore, directory: Path, read_only: bool) -> None:
+    """Raise ReadOnly if a member of a strong database is opened for writing, since its node would drop the writes."""
+    if not _follows_log(store) or not _is_instance(directory):
         return
-    if directory.suffix != ".old" and filesystem.exists(directory.resolve().parent.parent / "PYNORI"):
-        warnings.warn(
-            f"'{directory}' is a member of a strong database, and may lack its latest commits. A write here never "
-            "reaches the other members: the node will put these files aside, and take a copy.",
-            OneMemberWarning,
-            stacklevel=1,
-        )
+    if not read_only:
+        raise ReadOnly(f"{directory}: {MEMBER_REFUSAL} Nothing was changed.")
+    warnings.warn(
+        f"'{directory}' is a member of a strong database. It is read-only, and may lack the latest commits.",
+        OneMemberWarning,
+        stacklevel=1,
+    )
 
 
 def _refuse_shard(store: DocumentStore, directory: Path) -> None:

@@ -134,6 +134,8 @@ def test_the_folder_of_a_strong_member_is_read_with_a_doubt_and_never_written(tm
         assert "Nothing was changed" in run(*words, code=exit_codes.FAILED).stderr
     assert run("export", "--folder", folder, code=exit_codes.PARTLY_DONE).stdout == before.stdout
     assert "Things" not in run("schema", "list", folder, code=exit_codes.PARTLY_DONE).stdout
+    run("backup", folder, tmp_path / "backups", code=exit_codes.PARTLY_DONE)
+    assert list((tmp_path / "backups").iterdir())
 
 
 @pytest.mark.parametrize("shard_count", [0, 3])

@@ -55,7 +55,7 @@ def test_one_node_after_another_loses_files_and_no_write_is_lost(own_cluster, tm
     assert documents_of(database).keys() == {"things/1", "things/2", "things/3"}
 
 
-def test_a_write_to_the_folder_of_a_stopped_member_is_not_served_as_agreed(own_cluster):
+def test_a_written_copy_that_replaces_the_folder_of_a_member_is_not_served_as_agreed(own_cluster, tmp_path):
     first, second, _ = own_cluster.nodes
     shared = own_cluster.create(0, 3, Settings=STRONG)
     only = own_cluster.create(0, 1, Settings=STRONG)
@@ -63,10 +63,10 @@ def test_a_write_to_the_folder_of_a_stopped_member_is_not_served_as_agreed(own_c
         database.save(put("things/1", {}))
     first.kill()
     for database in (shared, only):
-        with pytest.warns(UserWarning, match="member of a strong database"):
-            folder = pynori.open(first.directory / "Databases" / database.name)
-        with folder:
+        path = first.directory / "Databases" / database.name
+        with pynori.open(path.rename(tmp_path / "moved")) as folder:
             folder.collection("Things").put({}, id="things/2")
+        (tmp_path / "moved").rename(path)
     save_when_served(shared.through(second), "things/3")
     first.start()
 

@@ -7,7 +7,7 @@ way, batches, snapshots; closing is refused while there are any.
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.stdio cimport snprintf
-from libc.string cimport memcpy, memset, strcmp, strlen
+from libc.string cimport memcpy, memset, strcmp, strlen, strrchr
 
 from pynori_core.base cimport (
     E_ASSERTION, E_BUSY, E_CLOSED, E_COLLECTION_MISMATCH, E_CONCURRENCY, E_CONFLICT, E_CORRUPT, E_DISK_FULL, E_INVALID,
@@ -39,6 +39,9 @@ cdef extern from "<unistd.h>" nogil:
     enum:
         F_OK
 
+cdef extern from "<stdlib.h>" nogil:
+    char* realpath(const char* path, char* resolved) noexcept
+
 cdef extern from "pynori_scan.h" nogil:
     size_t utf8_valid "pyn_utf8_valid"(const uint8_t* text, size_t size) noexcept
 
@@ -54,6 +57,7 @@ cdef struct Database:
     uint64_t users                     # atomic
     uint32_t closing                   # StoreClosing, atomic
     uint64_t schemas_mark              # the position "schemas" (pynori/documents/TABLES.md); 0: there is no schema
+    bint is_member                     # of a strong database, which only its server may change
     Hints hints
     ForkMark fork_mark
 
@@ -254,7 +258,32 @@ cdef int mark_read(Database* database, const uint8_t* key, size_t key_size, uint
         env_end_read(&snapshot.txn)
     if code == OK or code == E_NOT_FOUND:
         return OK
-    error_set(error, code, b"cannot read which collections have a schema")
+    error_set(error, code, b"cannot read the position '%.*s'", <int>key_size, <const char*>key)
+    return code
+
+
+cdef bint is_in_data_directory(const char* path) noexcept nogil:
+    """Return whether a folder is one of a server's databases, and not one that it has put aside."""
+    cdef char marker[PATH_BYTES_MAX]
+    cdef const char* suffix
+    cdef bint is_put_aside
+    cdef char* resolved = realpath(path, NULL)
+    if resolved == NULL:
+        return False
+    suffix = strrchr(resolved, c'.')
+    is_put_aside = suffix != NULL and strcmp(suffix, b".old") == 0
+    free(resolved)
+    snprintf(marker, sizeof(marker), b"%s/../../PYNORI", path)
+    return not is_put_aside and access(marker, F_OK) == 0
+
+
+cdef int find_membership(Database* database, const char* path, ErrorDetail* error) noexcept nogil:
+    """Set `is_member`. The positions are those of writer/gate.pyx."""
+    cdef uint64_t epoch = 0
+    cdef uint64_t commit_id = 0
+    cdef int code = mark_read(database, <const uint8_t*>b"strong epoch", 12, &epoch, error) \
+        or mark_read(database, <const uint8_t*>b"strong commit", 13, &commit_id, error)
+    database.is_member = epoch != 0 and commit_id != UINT64_MAX and is_in_data_directory(path)
     return code
 
 
@@ -305,6 +334,8 @@ cdef int database_open(const char* path, const pynori_options* given, pynori_dat
     code = open_env(path, &options, tag, database, &detail)
     if code == OK:
         code = mark_read(database, <const uint8_t*>b"schemas", 7, &database.schemas_mark, &detail)
+    if code == OK:
+        code = find_membership(database, path, &detail)
     if code == OK:
         database.merger = merger_create(database.env, &database.tables)
         if database.merger == NULL:
@@ -591,6 +622,9 @@ cdef int batch_run(OpenBatch* batch, pynori_error* error) noexcept nogil:
     batch.committed = True
     if batch.count == 0:
         return OK
+    if batch.database.is_member:
+        return fail_with(error, E_INVALID, b"this folder is a member of a strong database, and only its server may "
+                         b"change it. Write through the server, or make an independent database with pynori copy.")
     batch.user = user_create(batch.records.data, batch.records.size, <uint32_t>batch.count)
     if batch.user == NULL:
         return fail_with(error, E_NO_MEMORY, b"no memory for a transaction")

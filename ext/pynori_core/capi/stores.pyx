@@ -44,6 +44,16 @@ cdef inline int stores_refuse(const OpenStores* stores, ErrorDetail* detail) noe
     return detail.code
 
 
+cdef bint are_stores_of_server(const char* path) noexcept nogil:
+    """Return whether a folder has the Raft logs of a server: its state, its shards or its strong databases."""
+    cdef char marker[PATH_BYTES_MAX]
+    snprintf(marker, sizeof(marker), b"%s/../PYNORI", path)
+    if access(marker, F_OK) == 0:
+        return True
+    snprintf(marker, sizeof(marker), b"%s/../../PYNORI", path)
+    return access(marker, F_OK) == 0
+
+
 cdef int stores_open_env(const char* path, const pynori_stores_options* given, Env** env,
                          ErrorDetail* error) noexcept nogil:
     cdef EnvOptions options
@@ -55,6 +65,10 @@ cdef int stores_open_env(const char* path, const pynori_stores_options* given, E
         return E_INVALID
     if options.in_memory or not (given.flags & PYNORI_MUST_EXIST or access(data_file, F_OK) == 0):
         return env_create(path, &options, env, error)
+    if are_stores_of_server(path):
+        error_set(error, E_INVALID, b"these stores are in a server's data directory, and only that server may change "
+                  b"them. Use them through the server, or open a copy.")
+        return E_INVALID
     return env_open(path, &options, env, error)
 
 
