@@ -49,6 +49,12 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
             gc.freeze()  # or each collection would scan what all earlier files have kept, which takes seconds
 
 
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Name a failed test at once. Its details follow only at the end of the run, which may be half an hour later."""
+    if report.failed and hasattr(report, "node"):  # in the process that controls a parallel run
+        print(f"\nFAILED {report.nodeid}", flush=True)
+
+
 @pytest.fixture(scope="session", autouse=True)
 def transport_from_the_environment() -> Iterator[None]:
     """`ci/transport` chooses the threads of the servers that tests start. Servers in this process follow that too."""
