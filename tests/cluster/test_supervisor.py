@@ -26,7 +26,7 @@ from pynori.cluster.supervision.reports import (
     NodeReport,
     Sender,
 )
-from pynori.cluster.supervision.supervisor import Change, Periods, decide
+from pynori.cluster.supervision.supervisor import BEHIND, Change, Periods, decide
 from pynori.errors import InvalidArgument
 
 # A silent node is rotated after 5 seconds, demoted after 60, and replaced after 900.
@@ -416,3 +416,13 @@ def test_an_instance_becomes_a_member_only_if_its_node_votes(silent_s: float) ->
     assert "B" not in waiting.topology.members
     [promoted] = decide(topologies, nodes, NOW, PERIODS)
     assert "B" in promoted.topology.members
+
+
+def test_an_instance_that_needs_a_copy_is_no_member_even_if_its_mentor_has_reported_nothing() -> None:
+    newcomer = NodeHealth(NOW)
+    for number in range(3):
+        report = InstanceReport("g", OPEN, "it needs a copy of another instance")
+        newcomer.take(NodeReport("", not number, 0, 0, {"db": report}, []), NOW)
+    change = decided(group("A", "B"), {"A": node(), "B": newcomer})
+    assert change is not None
+    assert (shape(change.topology), change.topology.statuses) == ("A/B/", {"B": BEHIND})

@@ -296,6 +296,8 @@ class _Group:
             return NO_MENTOR
         if self.lacks_vote(self.name, tag):
             return NO_VOTE
+        if instance.report.reason:  # It needs a copy. Its empty change vector would cover that of a new mentor.
+            return BEHIND
         wanted = _read(self.nodes[mentor].earlier_vector(mentor_instance, 2))
         mine = _read(self.nodes[tag].earlier_vector(instance, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
