@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Self
 
@@ -32,11 +32,11 @@ WARM_UP_RUNS = (
 class Served(LaunchedServer):
     """A listening server with one open connection to it. It gets a free port unless the settings name one."""
 
-    def __init__(self, *settings: str) -> None:
+    def __init__(self, *settings: str, env: Mapping[str, str] | None = None) -> None:
         has_url = any(setting.startswith(("--url", "--ServerUrl")) for setting in settings)
         if not has_url:
             settings = (*settings, "--url=http://127.0.0.1:0")
-        super().__init__(*settings, cwd=ROOT)
+        super().__init__(*settings, env=env, cwd=ROOT)
         self.wait_until_listening()
         self.connection = http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=900)
 
@@ -98,6 +98,14 @@ def processes(commands: list[list[str]]) -> Iterator[None]:
             process.terminate()
         for process in started:
             process.wait(20)
+
+
+def build_release(commit: str) -> list[str]:
+    """Build a release unless it is there, and return the command that runs its server."""
+    script = f"from tests.system.upgrade.releases import build_release; print(build_release({commit!r}))"
+    built = subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True)
+    folder = Path(built.stdout.splitlines()[-1])
+    return ["env", "-C", str(folder), f"PYTHONPATH={folder}:{folder / 'ext'}", *PYNORI, "serve"]
 
 
 def require_mongodb_release(client: Any) -> str:

@@ -1,16 +1,19 @@
-"""A strong database of three nodes, beside an eventually consistent one and a replica set of MongoDB.
+"""A strong database of three nodes, beside a multi-master one and a replica set of MongoDB.
 
-    python bench/macro/strong.py [calls] [pauses] [idle] [--mongod PATH] [--seconds 3] [--rounds 3]
+    python bench/macro/strong.py [calls] [shards] [pauses] [idle] [--mongod PATH] [--seconds 2] [--rounds 5]
 
 `calls` runs 16 threads through `pynori.open` and through pymongo, with majority writes and linearizable reads. Every
-write is synced. The stores take turns, and the table shows medians. `pauses` takes the leader away under a steady
-writer. `idle` measures the CPU time of a cluster whose databases are not used.
+write is synced. The stores take turns, and the table shows medians. `shards` compares a put on three shards with one
+copy each between this version and a release, which is built below build/. `pauses` takes the leader away under a steady
+writer, and needs a C compiler, as `shards` does. `idle` measures the CPU time of a cluster whose databases are not
+used.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import os
 import random
 import signal
 import tempfile
@@ -20,13 +23,26 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from harness import Served, fetch, free_port, processor_seconds, require_mongodb_release, spawned, wait_for
+import sharding
+from harness import (
+    PYNORI,
+    Served,
+    build_release,
+    fetch,
+    free_port,
+    processor_seconds,
+    require_mongodb_release,
+    spawned,
+    wait_for,
+)
 
 import pynori
+from pynori.drill.mishaps import prepare_hanging_disk
 from pynori.errors import PynoriError
 
 CALLER_COUNT = 16
@@ -34,6 +50,7 @@ USER_COUNT = 1_000  # that the loads choose from
 USER = {"name": "Ada Lovelace", "email": "ada@example.com", "age": 36, "text": "a user's profile " * 30}
 REPLICATION_S = 0.3  # within which the other nodes get the last writes
 OUTAGE_S = 7
+IDLE_S = 60  # the period of the housekeeping of indexes
 serials = itertools.count(USER_COUNT)
 
 
@@ -56,6 +73,15 @@ class Cluster:
         self._folder = folder
         self.urls = {tag: f"http://127.0.0.1:{free_port()}" for tag in "ABC"}
         self.nodes: dict[str, Served] = {}
+        self._environments = {tag: dict(os.environ) for tag in self.urls}
+
+    def prepare_hanging_disks(self) -> None:
+        """Make the syncs of each node wait while its `hang_file` exists. Call it before `form`."""
+        for tag, environment in self._environments.items():
+            environment.update(prepare_hanging_disk(self.hang_file(tag)))
+
+    def hang_file(self, tag: str) -> Path:
+        return self._folder / f"hang-{tag}"
 
     def form(self) -> None:
         for tag in self.urls:
@@ -66,7 +92,9 @@ class Cluster:
         wait_for("a cluster", lambda: len(fetch("GET", f"{first}/cluster/topology")["Topology"]["Members"]) == 3)
 
     def start(self, tag: str) -> None:
-        self.nodes[tag] = Served(f"--url={self.urls[tag]}", f"--data-dir={self._folder / tag}")
+        self.nodes[tag] = Served(
+            f"--url={self.urls[tag]}", f"--data-dir={self._folder / tag}", env=self._environments[tag]
+        )
 
     def close(self) -> None:
         for node in self.nodes.values():
@@ -76,10 +104,14 @@ class Cluster:
     def pids(self) -> list[int]:
         return [node.process.pid for node in self.nodes.values()]
 
-    def create(self, name: str, mode: str) -> str:
-        """Create a database on all nodes, and return its address for `pynori.open`."""
-        record = {"DatabaseName": name, "Settings": {"Replication.Consistency": mode}}
-        fetch("PUT", f"{self.urls['A']}/admin/databases?name={name}&replicationFactor=3", record)
+    def create(self, name: str, is_multi_master: bool = False) -> str:
+        """Create a database on all nodes, and return its address for `pynori.open`. With no option, it is strong."""
+        path = f"/admin/databases?name={name}"
+        record: dict[str, object] = {"DatabaseName": name}
+        if is_multi_master:
+            path += "&replicationFactor=3"
+            record["Settings"] = {"Replication.Consistency": "Eventual"}
+        fetch("PUT", self.urls["A"] + path, record)
         return f"{self.urls['A']}/{name}"
 
     def leader_of(self, name: str) -> str:
@@ -87,15 +119,17 @@ class Cluster:
 
 
 @contextmanager
-def running_cluster() -> Iterator[Cluster]:
+def running_cluster(may_hang: bool = False) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as folder, closing(Cluster(Path(folder))) as cluster:
+        if may_hang:
+            cluster.prepare_hanging_disks()
         cluster.form()
         yield cluster
 
 
 @contextmanager
 def open_pynori(cluster: Cluster, mode: str) -> Iterator[Store]:
-    with pynori.open(cluster.create(mode, mode)) as db:
+    with pynori.open(cluster.create(mode, is_multi_master=mode == "multi-master")) as db:
         users = db.collection("Users")
         yield Store(
             cluster.pids,
@@ -158,7 +192,7 @@ def measure(store: Store, kind: str, duration_s: float) -> Cost:
 def compare_calls(arguments: argparse.Namespace) -> None:
     costs: dict[tuple[str, str], list[Cost]] = defaultdict(list)
     with running_cluster() as cluster, ExitStack() as stack:
-        stores = {mode: stack.enter_context(open_pynori(cluster, mode)) for mode in ("Strong", "Eventual")}
+        stores = {mode: stack.enter_context(open_pynori(cluster, mode)) for mode in ("strong", "multi-master")}
         if arguments.mongod:
             stores["MongoDB"] = stack.enter_context(open_mongodb(arguments.mongod))
         with ThreadPoolExecutor(CALLER_COUNT) as callers:
@@ -167,9 +201,26 @@ def compare_calls(arguments: argparse.Namespace) -> None:
         for _, kind, name in itertools.product(range(arguments.rounds), ("save", "load"), stores):
             costs[kind, name].append(measure(stores[name], kind, arguments.seconds))
     print("| call | store | calls a second | CPU time of the servers | of the client |\n" + "| --- " * 5 + "|")
-    for (kind, name), rounds in costs.items():
-        cost = Cost(*map(median, zip(*rounds, strict=True)))
+    medians = {row: Cost(*map(median, zip(*rounds, strict=True))) for row, rounds in costs.items()}
+    for (kind, name), cost in medians.items():
         print(f"| {kind} | {name} | {cost.calls_per_s:,.0f} | {cost.servers_us:,.0f} µs | {cost.client_us:,.0f} µs |")
+    for kind in ("save", "load"):
+        ratio = medians[kind, "strong"].servers_us / medians[kind, "multi-master"].servers_us
+        print(f"A strong {kind} takes {ratio:.2f} times the servers' CPU time of a multi-master one.")
+
+
+def compare_shards(arguments: argparse.Namespace) -> None:
+    commands = {"now": [*PYNORI, "serve"], "release": build_release(arguments.release)}
+    with tempfile.TemporaryDirectory() as arguments.folder, ExitStack() as stack:
+        measures = []
+        for name, command in commands.items():
+            servers = stack.enter_context(sharding.started(command, Path(arguments.folder) / name))
+            (url,) = servers
+            sharding.create(url, "sharded", "AAA")
+            sharding.fill(url, "sharded")
+            measures.append(sharding.replayed(servers, "sharded", sharding.save_request, sharding.IDS, arguments))
+        label = f"put on shards with one copy: now, {arguments.release}, ratio"
+        sharding.print_ratios(label, measures, arguments.rounds)
 
 
 def write_steadily(store: Store, is_done: threading.Event) -> tuple[float, int]:
@@ -186,30 +237,50 @@ def write_steadily(store: Store, is_done: threading.Event) -> tuple[float, int]:
     return max(later - earlier for earlier, later in itertools.pairwise(times)), failure_count
 
 
-def interrupt_leader(cluster: Cluster, fault: signal.Signals) -> None:
-    tag = cluster.leader_of("Strong")
+def end_node(cluster: Cluster, tag: str, ending: signal.Signals) -> None:
     process = cluster.nodes[tag].process
-    process.send_signal(fault)
+    process.send_signal(ending)
     time.sleep(OUTAGE_S)
-    if fault == signal.SIGSTOP:
-        process.send_signal(signal.SIGCONT)
-    else:
-        process.wait()
-        cluster.start(tag)
-    time.sleep(OUTAGE_S / 2)
+    process.wait()
+    cluster.start(tag)
+
+
+def freeze_node(cluster: Cluster, tag: str) -> None:
+    process = cluster.nodes[tag].process
+    process.send_signal(signal.SIGSTOP)
+    time.sleep(OUTAGE_S)
+    process.send_signal(signal.SIGCONT)
+
+
+def hang_disk(cluster: Cluster, tag: str) -> None:
+    cluster.hang_file(tag).touch()
+    time.sleep(OUTAGE_S)
+    cluster.hang_file(tag).unlink()
+
+
+FAULTS: dict[str, Callable[[Cluster, str], None]] = {
+    "is killed": partial(end_node, ending=signal.SIGKILL),
+    "has a disk that hangs": hang_disk,
+    "is frozen": freeze_node,
+    "is restarted": partial(end_node, ending=signal.SIGTERM),
+}
 
 
 def measure_pauses(arguments: argparse.Namespace) -> None:
-    faults = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP, "restarted": signal.SIGTERM}
-    print("| the leader is | longest pause | failed writes |\n| --- | --- | --- |")
-    with running_cluster() as cluster, open_pynori(cluster, "Strong") as store, ThreadPoolExecutor(1) as writer:
+    print("| the leader | longest pause | failed writes |\n| --- | --- | --- |")
+    with (
+        running_cluster(may_hang=True) as cluster,
+        open_pynori(cluster, "strong") as store,
+        ThreadPoolExecutor(1) as writer,
+    ):
         store.save(0)
-        for title, fault in faults.items():
+        for title, fault in FAULTS.items():
             is_done = threading.Event()
             writing = writer.submit(write_steadily, store, is_done)
             try:
-                for _ in range(arguments.rounds):
-                    interrupt_leader(cluster, fault)
+                for _ in range(arguments.tries):
+                    fault(cluster, cluster.leader_of("strong"))
+                    time.sleep(OUTAGE_S / 2)
             finally:
                 is_done.set()
             pause_s, failure_count = writing.result()
@@ -220,28 +291,29 @@ def measure_idle(arguments: argparse.Namespace) -> None:
     with running_cluster() as cluster:
 
         def create_and_write(number: int) -> None:
-            cluster.create(f"idle{number}", "Strong")
+            cluster.create(f"idle{number}")
             fetch("PUT", f"{cluster.urls['A']}/databases/idle{number}/docs?id=users/1", USER)
 
         with ThreadPoolExecutor(4) as creators:
             list(creators.map(create_and_write, range(arguments.databases)))
         time.sleep(arguments.settle_seconds)
-        duration_s = arguments.seconds * arguments.rounds
-        before_s = sum(map(processor_seconds, cluster.pids))
-        time.sleep(duration_s)
-        share = (sum(map(processor_seconds, cluster.pids)) - before_s) / duration_s / len(cluster.pids)
-        print(f"With {arguments.databases:,} idle strong databases, a node uses {share:.1%} of a core.")
+        before_s = {pid: processor_seconds(pid) for pid in cluster.pids}
+        time.sleep(IDLE_S)
+        shares = ", ".join(f"{(processor_seconds(pid) - before_s[pid]) / IDLE_S:.1%}" for pid in cluster.pids)
+        print(f"With {arguments.databases:,} idle strong databases, the nodes use {shares} of a core.")
 
 
-PARTS = {"calls": compare_calls, "pauses": measure_pauses, "idle": measure_idle}
+PARTS = {"calls": compare_calls, "shards": compare_shards, "pauses": measure_pauses, "idle": measure_idle}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(PARTS))
     parser.add_argument("--mongod", help="MongoDB's server program; this needs the package pymongo")
-    parser.add_argument("--seconds", type=float, default=3, help="of one round")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=2, help="of one round")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--release", default="0.4.0", help="a version, a tag or a commit")
+    parser.add_argument("--tries", type=int, default=3, help="of each fault")
     parser.add_argument("--databases", type=int, default=1_000)
     parser.add_argument("--settle-seconds", type=float, default=45, help="between the last write and the idle time")
     arguments = parser.parse_args()

@@ -17,8 +17,6 @@ import argparse
 import contextlib
 import re
 import statistics
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -28,7 +26,7 @@ from typing import NamedTuple
 from applications import SERVE, WORKLOADS, prepare, read_places, record_workloads, replay_singly
 from beside_ravendb import Server, settle
 from certificate import SharedCertificate
-from harness import ROOT
+from harness import ROOT, build_release
 from replay import Replay
 
 from pynori.http.connection.network import default_thread_count
@@ -56,14 +54,6 @@ class Costs(NamedTuple):
         """Return the requests a second that so many cores allow, if the threads scale perfectly."""
         thread_count = default_thread_count(core_count)
         return 1e6 * min(1 / self.loop_us, thread_count / self.network_us, core_count / self.total_us)
-
-
-def build_release(commit: str) -> list[str]:
-    """Build a release unless it is there, and return the command that runs its server."""
-    script = f"from tests.system.upgrade.releases import build_release; print(build_release({commit!r}))"
-    built = subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True)
-    folder = Path(built.stdout.splitlines()[-1])
-    return ["env", "-C", str(folder), f"PYTHONPATH={folder}:{folder / 'ext'}", *SERVE]
 
 
 def thread_seconds(pid: int) -> tuple[float, float]:

@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 from pynori.client.http import HttpClient, RequestFailed
@@ -52,6 +53,14 @@ ssize_t pwritev64(int file, const struct iovec *parts, int count, off64_t offset
 """
 
 
+def prepare_hanging_disk(hang_file: Path) -> dict[str, str]:
+    """Build a library beside a file, and return the environment in which a node's syncs wait while that file exists."""
+    library = hang_file.with_suffix(".so")
+    command = [COMPILER, "-shared", "-fPIC", "-o", str(library), "-x", "c", "-", "-ldl"]
+    subprocess.run(command, input=_HANGING_LIBRARY, text=True, check=True)
+    return {"LD_PRELOAD": str(library), "DRILL_HANG": str(hang_file)}
+
+
 class Mishaps:
     """Each fault is a context manager, whose argument is the node that it affects."""
 
@@ -61,10 +70,7 @@ class Mishaps:
 
     def prepare_hanging_sync(self, node: int) -> None:
         """Build the library that makes the syncs of a node wait. Call it before the node starts."""
-        library = self._nodes.folder / "hang.so"
-        command = [COMPILER, "-shared", "-fPIC", "-o", str(library), "-x", "c", "-", "-ldl"]
-        subprocess.run(command, input=_HANGING_LIBRARY, text=True, check=True)
-        self._nodes.environments[node] = {"LD_PRELOAD": str(library), "DRILL_HANG": str(self._hang_file)}
+        self._nodes.environments[node] = prepare_hanging_disk(self._hang_file)
 
     @contextlib.contextmanager
     def hanging_sync(self, node: int) -> Iterator[None]:
