@@ -35,6 +35,7 @@ HASH_SIZE_BYTES = 32
 USED, UNUSED, TOTAL = "contents/used", "contents/unused", "contents/total"
 CONTENT_NAME = struct.Struct("<32sQ")  # digest and size, as `Outgoing.contents` lists them
 CHUNK_NUMBER = struct.Struct(">I")
+_IDLE_INTERVALS_MAX = 16  # between two sweeps of an idle strong database, of which a node may have thousands
 
 
 class Content(NamedTuple):
@@ -201,10 +202,20 @@ class Contents:
                     return
                 await self.database.submit(batch)
 
+    def _is_idle(self) -> bool:
+        """Return whether sweeps may be rarer. Shared contents are kept much longer than that delays them."""
+        etags = self._swept_etags
+        if etags is None or len(etags) < 2 or etags[-1] != etags[-2]:
+            return False
+        with closing(self.database.snapshot()) as snapshot:
+            return not snapshot.extensions(Kind.NOTE, UNUSED, count=1)
+
     async def _run(self) -> None:
+        interval_count = 1
         while True:
-            await asyncio.sleep(limits.CONTENT_SWEEP_INTERVAL_MS / 1_000)
+            await asyncio.sleep(interval_count * limits.CONTENT_SWEEP_INTERVAL_MS / 1_000)
             try:
                 await self.sweep()
+                interval_count = min(2 * interval_count, _IDLE_INTERVALS_MAX) if self._is_idle() else 1
             except Exception as error:  # a busy queue or a full disk; the next round tries again
                 log.error("attachments", f"dropping unused contents failed: {error}", db=self.database.name)

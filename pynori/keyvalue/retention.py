@@ -27,15 +27,20 @@ class Retention:
         self._node, self._engine, self._replicas = node, node.engine, replicas
         self.spare_bytes: int | None = None  # free space above the level at which puts are refused; None: not known
         self._rounds_at_last_sweep = 0
+        self._total_bytes: int | None = None  # of all logs, when they were last measured
         self._applied_at_last_sweep: dict[int, int] = {}
         self._oldest: dict[int, tuple[int, int]] = {}  # by shard, index and shard time of the first entry
 
     def sweep(self, held: dict[int, int]) -> None:
         """Truncate the logs that are too long or too old. `held` has, by shard, the index of a snapshot being sent."""
-        self._bound_searches()
         options = self._node.options
+        if self._rounds_at_last_sweep != self._engine.rounds:
+            self._rounds_at_last_sweep = self._engine.rounds
+            self._bound_searches()
+        elif not options.log_age_ms and self._was_within_budget():
+            return  # No log has grown, since that would have begun a sync.
         sizes = {shard: self._replicas.log_bytes(shard) for shard in self._replicas.records}
-        total_bytes = sum(sizes.values())
+        total_bytes = self._total_bytes = sum(sizes.values())
         budget = self._budget(total_bytes)
         is_over_budget = total_bytes > budget
         share = fair_share(list(sizes.values()), int(budget * _KEPT_SHARE)) if is_over_budget else total_bytes
@@ -55,14 +60,15 @@ class Retention:
             if truncations == limits.SHARD_TRUNCATIONS_MAX:
                 return
 
+    def _was_within_budget(self) -> bool:
+        """Return whether the logs, as they were last measured, fit into the present budget."""
+        return self._total_bytes is not None and self._total_bytes <= self._budget(self._total_bytes)
+
     def _bound_searches(self) -> None:
         """Advance `Group.recent` in the groups that this node leads, to keep the search for a repeated write short.
 
         That search begins at the commit index that the write's sender knew, which must be at least `recent`.
         """
-        if self._rounds_at_last_sweep == self._engine.rounds:
-            return
-        self._rounds_at_last_sweep = self._engine.rounds
         for group in self._node.led():
             applied_then = self._applied_at_last_sweep.get(group.shard, 0)
             group.recent = max(group.before, applied_then - self._node.options.log_entries_min)

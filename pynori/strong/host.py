@@ -47,5 +47,6 @@ class MemberHost:
     def note_lag(self, is_lagging: bool) -> None:
         """Take note that the writer has begun, or has ceased, to lag the agreed commits. It should then not lead."""
 
-    def note_head(self, head: Head, position: int) -> None:
-        """Take the state of the sequence and the position of this instance, about once a second."""
+    def note_head(self, head: Head, position: int) -> bool:
+        """Take the state of the sequence and the position of this instance. Return False to get them again soon."""
+        return True

@@ -6,7 +6,7 @@ executed, and is rejected unless that is still the last one. So it does not matt
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -38,6 +38,7 @@ from pynori.strong.messages import (
 
 _PAGE_SIZE_BYTES: Final = MIB  # A page ends with the commit that exceeds this.
 _PAGE_ENTRIES_MAX: Final = 512
+_SETTLED_VISITS_MAX: Final = 16  # in one sweep. They find a snapshot, or a local write, that nothing has followed.
 _HEAD_KEY: Final = b"h"
 _PENDING_KEY: Final = b"w"
 _COMMITS: Final = b"c"
@@ -54,8 +55,11 @@ class Listener(Protocol):
 
     def note_claim(self, claim: ClaimTurn) -> None: ...
 
-    def note_head(self, head: Head, is_pending: bool) -> None:
-        """Take the replica's state, about once a second. It may have come by a snapshot, without `note_commit`."""
+    def note_head(self, head: Head, is_pending: bool) -> bool:
+        """Take the replica's state, which may have come by a snapshot, without `note_commit`.
+
+        This is repeated about once a second, until it returns True because the listener has nothing left to do.
+        """
 
 
 @dataclass(slots=True)
@@ -81,11 +85,14 @@ class SequenceMachine:
         self.due: dict[int, int] = {}
         self.backlogs: dict[int, Head] = {}  # by group, the heads of the open replicas that keep commits
         self.listeners: dict[tuple[int, int], Listener] = {}  # by group and epoch
+        self.unsettled: set[tuple[int, int]] = set()  # the keys of the listeners that the next sweep visits
+        self._awaiting_turn: list[tuple[int, int]] = []  # the keys that the present pass over all has yet to visit
 
     def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None:
         self._engine = engine
         self._disk = disk
         self.backlogs.clear()
+        self.unsettled.update(self.listeners)
 
     def _state_of(self, group: Group) -> _State:
         if group.state is None:
@@ -96,11 +103,12 @@ class SequenceMachine:
                 Head(0) if head is None else msgspec.msgpack.decode(head, type=Head),
                 None if pending is None else msgspec.msgpack.decode(pending, type=tuple[Pending, Entry]),
             )
-            self._note_backlog(group, group.state.head)
+            self._note_change(group, group.state.head)
         state: _State = group.state
         return state
 
-    def _note_backlog(self, group: Group, head: Head) -> None:
+    def _note_change(self, group: Group, head: Head) -> None:
+        self.unsettled.add((group.shard, head.epoch))
         if head.trimmed < head.last_number:
             self.backlogs[group.shard] = head
         else:
@@ -128,7 +136,7 @@ class SequenceMachine:
             state = group.state = _State(Head(command.epoch))
         is_applied = self._execute(group, state, index, command)
         self._disk.batch.put(group.store, _HEAD_KEY, encode(state.head))
-        self._note_backlog(group, state.head)
+        self._note_change(group, state.head)
         return None if is_applied else REJECTED
 
     def _execute(self, group: Group, state: _State, index: int, command: Command) -> bool:
@@ -231,16 +239,23 @@ class SequenceMachine:
         return entries
 
     def sweep(self, is_closing: bool) -> None:
-        """Tell the listeners the state of their replicas."""
+        """Tell the unsettled listeners the state of their replicas, and a few of the others in turn."""
         if is_closing:
             return
-        for (group_number, epoch), listener in self.listeners.items():
-            group = self._engine.groups[group_number]
-            if group is None or group.is_halted:
-                continue
-            try:
-                state = self._state_of(group)
-            except EngineError:  # The host reports the failure of its disk.
-                return
-            if state.head.epoch == epoch:
-                listener.note_head(state.head, state.pending is not None)
+        self._awaiting_turn = self._awaiting_turn or list(self.listeners)
+        self.unsettled.update(self._awaiting_turn[:_SETTLED_VISITS_MAX])
+        del self._awaiting_turn[:_SETTLED_VISITS_MAX]
+        with suppress(EngineError):  # The host reports the failure of its disk.
+            for group_number, epoch in sorted(self.unsettled):
+                if self._tell_listener(group_number, epoch):
+                    self.unsettled.discard((group_number, epoch))
+
+    def _tell_listener(self, group_number: int, epoch: int) -> bool:
+        """Return whether the listener, if there is one, has nothing left to do."""
+        if (listener := self.listeners.get((group_number, epoch))) is None:
+            return True
+        group = self._engine.groups[group_number]
+        if group is None or group.is_halted:
+            return False
+        state = self._state_of(group)
+        return state.head.epoch == epoch and listener.note_head(state.head, state.pending is not None)

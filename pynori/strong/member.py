@@ -186,7 +186,7 @@ class Member:
     def note_claim(self, claim: ClaimTurn) -> None:
         self.turns.note_claim(claim)
 
-    def note_head(self, head: Head, is_pending: bool) -> None:
+    def note_head(self, head: Head, is_pending: bool) -> bool:
         with suppress(PynoriError):
             position = self.position
             self._stalls.best_position = max(head.positions.values(), default=0)
@@ -197,8 +197,11 @@ class Member:
             self.follower.catch_up_if_behind(head.last_number)
             self.follower.verify_soon()
             if self.follower.is_verified:
-                self._host.note_head(head, position)
+                is_host_settled = self._host.note_head(head, position)
                 self._announce_etag_if_due()
+                is_current = head.trimmed == head.last_number == position and not is_pending
+                return is_current and is_host_settled and not self._has_unannounced_etag()
+        return False
 
     def _follow_pace(self, pace: Pace) -> None:
         self._host.note_lag(pace is not Pace.CURRENT)
@@ -219,9 +222,12 @@ class Member:
         if now_s - self._announced_at_s <= ANNOUNCE_INTERVAL_S:
             return
         self._announced_at_s = now_s
-        database = self._database
-        if database.last_etag > counts_of(database.change_vector).get(shared_id(database), 0):
+        if self._has_unannounced_etag():
             self._tasks.start("announce an etag", self._announce_etag())
+
+    def _has_unannounced_etag(self) -> bool:
+        database = self._database
+        return database.last_etag > counts_of(database.change_vector).get(shared_id(database), 0)
 
     async def _announce_etag(self) -> None:
         with suppress(PynoriError):  # The next interval repeats it.

@@ -113,6 +113,11 @@ class CommitSequence:
 
     def listen(self, listener: Listener) -> None:
         self._sequences.machine.listeners[self._group_number, self.epoch] = listener
+        self.request_head()
+
+    def request_head(self) -> None:
+        """Have the listener told the state of its replica soon, even if that has not changed."""
+        self._sequences.machine.unsettled.add((self._group_number, self.epoch))
 
     def unlisten(self) -> None:
         self._sequences.machine.listeners.pop((self._group_number, self.epoch), None)

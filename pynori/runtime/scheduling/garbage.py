@@ -11,11 +11,11 @@ is collected at the next poll.
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import sys
 
 from pynori import limits
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.time.clock import Clock
 
 NEVER = 2**31 - 1
@@ -40,7 +40,7 @@ class FullCollections:
         gc.set_threshold(max(self._thresholds[0], YOUNG_OBJECTS_MAX), YOUNG_COLLECTIONS_MAX, NEVER)
         try:
             while True:
-                await asyncio.sleep(limits.GARBAGE_POLL_MS / 1_000)
+                await sleep_until_tick(limits.GARBAGE_POLL_MS)
                 self.collect_young()
                 self.look()
         finally:

@@ -47,6 +47,7 @@ from pynori.parts.schemas import checked_schemas
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.sharding.shard_names import describe_group
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.operations import Operation
@@ -105,6 +106,7 @@ class Databases(OpenDatabases):
         self.loading = Loading(self, self._instances, clock, unload_rules)
         self._work = Tasks()  # Work on files, which a stopping server waits for.
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
+        self._conditions: object = None  # to which `look_at_majority` has adapted the resting databases
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
     def names(self) -> list[str]:
@@ -623,7 +625,7 @@ class Databases(OpenDatabases):
             await self.abandon_restores()
             self._instances.look_at_notes()
             self._instances.renew_set_back()
-            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            await sleep_until_tick(limits.DISK_WATCH_MS)
 
     def look_at_majority(self) -> None:
         """Adapt the open databases to the state of the majority and of the nodes' clocks.
@@ -635,7 +637,15 @@ class Databases(OpenDatabases):
         before = self._outvoted
         self._outvoted = clocks.outvoted_nodes()
         margin_ms = clocks.date_margin_ms()
-        for opened in self.open_databases():
+        driver = self._state.driver
+        # The margin of a clock that is in order is long, so resting databases need a new limit only now and then.
+        renewal_ms = limits.CLOCK_JUMP_MS_MAX // 10 if margin_ms in (None, limits.CLOCK_JUMP_MS_MAX) else 1
+        period = self._clock.now().timestamp() * 1_000 // renewal_ms
+        held = self._state.recovery.copy_hold.reason
+        conditions = (self._outvoted, margin_ms, period, clocks.doubt(), driver.is_alone, driver.is_cut_off, held)
+        has_changed = conditions != self._conditions
+        self._conditions = conditions
+        for opened in self.open_databases() if has_changed else self.roster.list_awake():
             if self._outvoted != before:
                 opened.follow()
             opened.tasks.look()

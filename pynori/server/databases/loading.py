@@ -20,6 +20,7 @@ from typing import Any
 from pynori import limits
 from pynori.errors import Overloaded
 from pynori.letters import to_lower
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_database import OpenDatabase
@@ -96,7 +97,7 @@ class Loading:
     async def run(self) -> None:
         """Look every DATABASE_IDLE_POLL_MS, until cancelled."""
         while True:
-            await asyncio.sleep(limits.DATABASE_IDLE_POLL_MS / 1_000)
+            await sleep_until_tick(limits.DATABASE_IDLE_POLL_MS)
             await self.look()
 
     async def look(self) -> None:
@@ -141,15 +142,15 @@ class Loading:
         in_use = self._note_users()
         candidates = [
             opened
-            for opened in databases.open_databases()
+            for opened in databases.roster.list_awake()
             if not (opened.may_rest or self._instances.stays_loaded(opened.name))
         ]
-        staying_count = len(databases.open_databases()) - len(candidates)
+        staying_count = len(databases.roster.databases) - len(candidates)
         for opened in sorted(candidates, key=lambda opened: opened.used_ms):
             unused_ms = self._clock.monotonic_ms() - opened.used_ms
             is_idle = unused_ms >= rules.idle_ms
             keeps_files = not file_count and unused_ms < _RECENT_USE_MS
-            is_within_count = len(databases.open_databases()) - staying_count + bool(file_count) <= rules.loaded_max
+            is_within_count = len(databases.roster.databases) - staying_count + bool(file_count) <= rules.loaded_max
             if not is_idle and is_within_count:
                 has_enough_files = keeps_files or open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count)
                 if has_enough_files:

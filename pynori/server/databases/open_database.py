@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -87,6 +87,7 @@ class OpenDatabase:
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
         self.woken_ms = self.used_ms  # of the last event other than a request that calls for checks
         self.may_rest = False  # See `polls.py`.
+        self.on_wake: Callable[[OpenDatabase], None] | None = None  # set while requests can find it
         # A retired instance refuses requests. It is sealed if it has done so since it was opened, for only then no
         # write of an earlier request can follow.
         self.is_retired = self.is_sealed = Topology.of_record(record).is_retired(state.node_tag)
@@ -148,6 +149,8 @@ class OpenDatabase:
     def wake(self) -> None:
         """Have the node's periodic checks visit this database in every round for a while."""
         self.woken_ms = self._clock.monotonic_ms()
+        if self.on_wake is not None:
+            self.on_wake(self)
 
     def _follow_switch(self) -> None:
         self.strong = self.mode.instance

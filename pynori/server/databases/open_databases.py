@@ -39,7 +39,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.left_behind import open_instance
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
-from pynori.server.databases.polls import Poll
+from pynori.server.databases.polls import Poll, Roster
 from pynori.server.databases.receivers import OutdatedRecord
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.sharding.instance import ShardHost
@@ -63,10 +63,14 @@ class OpenDatabases:
         self._state = state
         self._clock = clock
         self._open: dict[str, OpenDatabase] = {}  # by lower-case name
+        self.roster = Roster(clock)
         self._failures: dict[str, PynoriError] = {}  # why a database that should be open is not
         self._restarts: dict[str, int] = {}  # how often a database was opened again after a failed sync
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._failure_poll = self.create_poll()
+        self._problem_poll = self.create_poll()
+        # Those that are asked for their problems even while they rest, because they have some or work by themselves.
+        self._may_have_problems: list[OpenDatabase] = []
         self._index_threads = IndexThreads()
         self._measure_spare_bytes: Callable[[], int] | None = None  # None: the data is in memory
         self._open_listeners: list[Callable[[Database], None]] = []
@@ -114,6 +118,7 @@ class OpenDatabases:
             if found.disk_failure:
                 raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {found.disk_failure}")
             found.used_ms = self._clock.monotonic_ms()
+            self.roster.note_awake(found)
             return found
         failure = self._failures.get(to_lower(name))
         if failure is not None:
@@ -145,7 +150,7 @@ class OpenDatabases:
         return list(self._open.values())
 
     def create_poll(self) -> Poll:
-        return Poll(self.open_databases, self._clock)
+        return Poll(self.roster)
 
     def look_up(self, key: str) -> tuple[OpenDatabase | None, PynoriError | None]:
         """Return the open database with this lower-case name, and the error with which it failed to open.
@@ -161,10 +166,22 @@ class OpenDatabases:
     def problems(self) -> list[Problem]:
         """The databases that cannot be opened, and what does not work in the others."""
         problems = [Problem("database", reason, database=name) for name, reason in self.failures().items()]
-        problems += [problem for opened in self._open.values() for problem in opened.problems()]
+        problems += self._collect_problems_of_open()
         problems += [problem for unloaded in self.unloaded.values() for problem in unloaded.problems]
         shortage = Problem("open-files", f"it waits for open files: {open_files.shortage()}")
         return problems + [shortage.of(key) for key, unloaded in self.unloaded.items() if unloaded.lacks_files]
+
+    def _collect_problems_of_open(self) -> list[Problem]:
+        still_open = [opened for opened in self._may_have_problems if self._open.get(to_lower(opened.name)) is opened]
+        by_database = {
+            opened: opened.problems() for opened in dict.fromkeys(still_open + self._problem_poll.take_due())
+        }
+        self._may_have_problems = [
+            opened
+            for opened, problems in by_database.items()
+            if problems or (opened.may_rest and (opened.tasks.tasks() or opened.is_busy()))
+        ]
+        return [problem for problems in by_database.values() for problem in problems]
 
     # ------------------------------------------------------------ opening and closing, one at a time for each name
 
@@ -231,14 +248,16 @@ class OpenDatabases:
         self._failures.pop(to_lower(name), None)
         for listener in self._admission_listeners:
             listener(opened)
+        self._unregister(to_lower(name))
         self._open[to_lower(name)] = opened
+        self.roster.add(opened)
         opened.follow()
         await opened.transactions.catch_up_at_start()
 
     async def close(self, name: str) -> Database | None:
         """Stop serving a database and close its files; returns it, or None when it was not open."""
         self.unloaded.pop(to_lower(name), None)
-        opened = self._open.pop(to_lower(name), None)
+        opened = self._unregister(to_lower(name))
         if opened is None:
             return None
         try:
@@ -270,7 +289,13 @@ class OpenDatabases:
         """
         key = to_lower(opened.name)
         self.unloaded[key] = opened.remember()
-        self._open.pop(key, None)
+        self._unregister(key)
+
+    def _unregister(self, key: str) -> OpenDatabase | None:
+        opened = self._open.pop(key, None)
+        if opened is not None:
+            self.roster.remove(opened)
+        return opened
 
     def forget_failure(self, name: str) -> None:
         """Let a database be opened again that could not be opened, or has failed."""

@@ -17,21 +17,50 @@ REST_AFTER_MS = 10_000  # well after the watch of files has begun to probe the d
 RESTING_VISITS_MAX = 8  # in one round of a check
 
 
+class Roster:
+    """The open databases, and those of them that are awake. No call but `remove` looks at a resting one."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.databases: list[OpenDatabase] = []
+        self.on_remove: list[Callable[[OpenDatabase], object]] = []
+        self._clock = clock
+        self._awake: dict[OpenDatabase, None] = {}
+
+    def add(self, opened: OpenDatabase) -> None:
+        self.databases.append(opened)
+        opened.on_wake = self.note_awake
+        opened.wake()
+
+    def remove(self, opened: OpenDatabase) -> None:
+        self.databases.remove(opened)
+        opened.on_wake = None
+        self._awake.pop(opened, None)
+        for listener in self.on_remove:
+            listener(opened)
+
+    def note_awake(self, opened: OpenDatabase) -> None:
+        self._awake[opened] = None
+
+    def list_awake(self) -> list[OpenDatabase]:
+        """Return the databases that are awake, and let the others rest from now on."""
+        recent_ms = self._clock.monotonic_ms() - REST_AFTER_MS
+        awake = [
+            opened
+            for opened in self._awake
+            if not opened.may_rest or opened.used_ms > recent_ms or opened.woken_ms > recent_ms
+        ]
+        if len(awake) < len(self._awake):
+            self._awake = dict.fromkeys(awake)
+        return awake
+
+
 class Poll:
     """Chooses the databases for the rounds of one periodic check."""
 
-    def __init__(self, open_databases: Callable[[], list[OpenDatabase]], clock: Clock) -> None:
-        self._open_databases = open_databases
-        self._clock = clock
+    def __init__(self, roster: Roster) -> None:
+        self._roster = roster
         self._rotation = Rotation(RESTING_VISITS_MAX)
 
     def take_due(self) -> list[OpenDatabase]:
         """Return the databases that are awake, and the resting ones whose turn it is."""
-        databases = self._open_databases()
-        recent_ms = self._clock.monotonic_ms() - REST_AFTER_MS
-        in_turn = set(self._rotation.take(databases))
-        return [
-            opened
-            for opened in databases
-            if not opened.may_rest or opened.used_ms > recent_ms or opened.woken_ms > recent_ms or opened in in_turn
-        ]
+        return list(dict.fromkeys(self._roster.list_awake() + self._rotation.take(self._roster.databases)))

@@ -135,9 +135,10 @@ class History:
         indexed: dict[tuple[str, str], int] = {}
         etags = {}
         for lag in self._lag.measure():
-            indexed |= {(lag.opened.name, index.name): index.progress.map_attempts for index, _, _ in lag.indexes}
-            with contextlib.suppress(PynoriError):
-                etags[lag.opened.name] = lag.opened.database.last_etag
+            for index, _, _ in lag.indexes:
+                indexed[lag.opened.name, index.name] = index.progress.map_attempts
+            if lag.last_etag is not None:
+                etags[lag.opened.name] = lag.last_etag
         return _Reading(
             self._clock.monotonic_ms(), sum(os.times()[:2]), operations, errors,
             Durations(DURATION_BOUNDS_MS, buckets, sum_ms), disk_durations()[0], indexed, etags,

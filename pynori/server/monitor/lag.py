@@ -38,6 +38,7 @@ class DatabaseLag:
     """One database at the last look."""
 
     opened: OpenDatabase
+    last_etag: int | None = None  # None: it cannot be read
     indexes: list[tuple[Index, bool, float]] = field(default_factory=list)  # whether it is stale; its lag in seconds
     links: list[tuple[OutgoingLink, int, float]] = field(default_factory=list)  # its lag in etags and in seconds
     pipelines: list[tuple[Pipeline, float]] = field(default_factory=list)  # of ETL tasks that are behind
@@ -107,7 +108,7 @@ class LagWatch(Service):
     def _measure_database(self, database_lag: DatabaseLag, earlier_marks: dict[tuple[str, ...], _Marks]) -> None:
         """Fill in the lags of one database. Only readers that are still behind carry their marks over."""
         opened = database_lag.opened
-        last_etag = opened.database.last_etag
+        last_etag = database_lag.last_etag = opened.database.last_etag
 
         def seconds(key: tuple[str, ...], lacks: Callable[[int], bool]) -> float:
             """Update the marks of one reader, and return its lag. `lacks` tells whether it has yet to reach an etag."""

@@ -24,6 +24,7 @@ from pynori_core.storage import (
 
 from pynori import limits
 from pynori.config import Settings
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.system import resources
 
 
@@ -47,7 +48,7 @@ class MemoryBudget:
         """Give memory back every MEMORY_QUIET_MS, and sooner while pages fill half of their part. Until cancelled."""
         while True:
             for _ in range(limits.MEMORY_QUIET_MS // limits.MEMORY_POLL_MS):
-                await asyncio.sleep(limits.MEMORY_POLL_MS / 1_000)
+                await sleep_until_tick(limits.MEMORY_POLL_MS)
                 if page_memory() > page_budget() // 2:
                     break
             release_quiet_texts()

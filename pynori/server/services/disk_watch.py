@@ -32,6 +32,7 @@ from pynori.errors import PynoriError, lacks_space
 from pynori.runtime.files import filesystem
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.system.host import allocate_file, disk_usage
 from pynori.runtime.time.backoff import Backoff
 from pynori.server.base.service import Service
@@ -161,7 +162,7 @@ class DiskWatch(Service):
     async def _watch(self) -> None:
         while True:
             await self.look()
-            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            await sleep_until_tick(limits.DISK_WATCH_MS)
 
     async def _recover(self) -> None:
         """Reopen what a full disk has stopped. Free space does not show an exhausted quota, so the pauses grow."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -32,6 +32,7 @@ from pynori.runtime.files.journal_folders import journal_folder
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.system.host import sync_data
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
@@ -88,6 +89,9 @@ class FileWatch(Service):
         self._clock = clock
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
         self._writers: dict[OpenDatabase, _Writer] = {}
+        # The writers that are probed, wait for a probe or hang. They are followed even while their databases rest.
+        self._unsettled: list[OpenDatabase] = []
+        databases.roster.on_remove.append(lambda opened: self._writers.pop(opened, None))
         databases.removal.reports.check_files = self._check_now
         self.shards = shards
         if shards is not None:
@@ -102,7 +106,8 @@ class FileWatch(Service):
         )
 
     def _hanging(self) -> list[_Writer]:
-        return [writer for writer in (self._system, *self._writers.values()) if writer.hangs]
+        unsettled = (self._writers[opened] for opened in self._unsettled if opened in self._writers)
+        return [writer for writer in (self._system, *unsettled) if writer.hangs]
 
     def problems(self) -> list[Problem]:
         problems = []
@@ -143,33 +148,30 @@ class FileWatch(Service):
     async def _watch_writers(self) -> None:
         while True:
             self._look_at_writers()
-            await asyncio.sleep(LOOK_MS / 1_000)
+            await sleep_until_tick(LOOK_MS)
 
     def _look_at_writers(self) -> None:
         """Update the progress of all writers, start the probes that are due, and act on disks that hang."""
         now_ms, driver = self._clock.monotonic_ms(), self._state.driver
-        known, self._writers = self._writers, {}
-        polled = set(self._writer_poll.take_due())
-        for opened in self._databases.open_databases():
-            if opened not in polled and opened in known and known[opened].probe is None:
-                self._writers[opened] = known[opened]
-            elif (folder := opened.database.directory) is not None:
-                with contextlib.suppress(PynoriError):  # it is being closed
-                    handed_over, progress = opened.database.write_counts()
-                    writer = self._writers[opened] = known.get(opened) or _Writer(folder, 0, progress, now_ms)
-                    writer.index_folder = writer.index_folder or self._databases.files.index_path_of(folder)
-                    self._follow(writer, handed_over, progress, now_ms)
         self._follow(self._system, driver.rounds_begun, driver.rounds_written, now_ms)
+        unsettled = [opened for opened in self._unsettled if opened in self._writers]
+        polled = self._databases.open_databases() if self._system.hangs else self._writer_poll.take_due()
+        writers = self._follow_databases(dict.fromkeys(unsettled + polled), now_ms)
         # A probe never waits for a thread, or its age would say nothing about the disk. One thread is kept for the
         # cluster's state, whose disk most databases share.
-        probing = [writer for writer in self._writers.values() if writer.probe is not None]
-        due = [writer for writer in self._writers.values() if _is_due(writer, now_ms)]
+        probing = [writer for writer in writers.values() if writer.probe is not None]
+        due = [writer for writer in writers.values() if _is_due(writer, now_ms)]
         self._system.is_suspect = bool(probing) or driver.rounds_begun > driver.rounds_written
         latest = sorted(due, key=lambda writer: -writer.moved_ms)[: THREADS - 1 - len(probing)]
         for writer in (*latest, *([self._system] if _is_due(self._system, now_ms) else [])):
             writer.is_suspect, writer.probed_ms = False, now_ms
             writer.probe = asyncio.get_running_loop().run_in_executor(self._threads, probe_disk, writer.folder)
-        for opened, writer in self._writers.items():
+        self._unsettled = [
+            opened
+            for opened, writer in writers.items()
+            if writer.probe is not None or writer.is_suspect or self._system.hangs
+        ]
+        for opened, writer in writers.items():
             stuck = writer if writer.hangs else self._system if self._system.hangs else None
             if stuck is None:
                 opened.disk_failure = ""
@@ -179,6 +181,23 @@ class FileWatch(Service):
         self._state.disk_hangs = self._system.hangs
         if self._hanging() and driver.is_leader:
             driver.step_down()
+
+    def _follow_databases(self, databases: Iterable[OpenDatabase], now_ms: float) -> dict[OpenDatabase, _Writer]:
+        """Update the writers of those databases that have a folder, and return them."""
+        writers = {}
+        for opened in databases:
+            if (folder := opened.database.directory) is None:
+                continue
+            try:
+                handed_over, progress = opened.database.write_counts()
+            except PynoriError:  # it is being closed
+                self._writers.pop(opened, None)
+                continue
+            writer = self._writers.get(opened) or _Writer(folder, 0, progress, now_ms)
+            writers[opened] = self._writers[opened] = writer
+            writer.index_folder = writer.index_folder or self._databases.files.index_path_of(folder)
+            self._follow(writer, handed_over, progress, now_ms)
+        return writers
 
     def _follow(self, writer: _Writer, handed_over: int, progress: int, now_ms: float) -> None:
         """Record a writer's current counts, and decide whether its disk hangs."""
@@ -198,7 +217,7 @@ class FileWatch(Service):
     async def _watch_files(self) -> None:
         poll = self._databases.create_poll()
         while True:
-            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            await sleep_until_tick(limits.DISK_WATCH_MS)
             due = [opened for opened in poll.take_due() if opened in self._writers]
             # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
             watched = {opened: self._writers[opened] for opened in due if self._is_in_use(opened)}
@@ -219,7 +238,9 @@ class FileWatch(Service):
         stamp = opened.topology_stamp
         writer = _Writer(folder, 0, 0, self._clock.monotonic_ms())  # A round may be using the usual one in its thread.
         gone = await asyncio.get_running_loop().run_in_executor(None, _vanished, [writer])
-        self._note_check(opened, self._writers.setdefault(opened, writer), stamp, is_gone=bool(gone))
+        if self._databases.look_up(to_lower(opened.name))[0] is opened:
+            writer = self._writers.setdefault(opened, writer)
+        self._note_check(opened, writer, stamp, is_gone=bool(gone))
 
     def _note_check(self, opened: OpenDatabase, writer: _Writer, stamp: int, is_gone: bool) -> None:
         """Record the result of a check that began when the database's topology had this stamp."""

@@ -23,8 +23,10 @@ from pynori.cluster.supervision.reports import FAILED, FULL, IDLE, OPEN, OPENING
 from pynori.cluster.supervision.supervisor import Change, Periods, decide, is_settled, lives_unheard, others_say
 from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -56,8 +58,9 @@ class Supervision(Service):
         self._poll = databases.create_poll()
         self._topologies: dict[str, Topology] | None = None  # None: a record has changed since they were read
         self._reports: dict[str, InstanceReport] = {}  # of the last round
-        # The open databases whose last report says that they work, with their keys. It holds while they rest.
-        self._working: dict[OpenDatabase, str] = {}
+        # The databases that the next round reports on, even if they rest or are not open.
+        self._outdated_keys = set(state.tables["records"])
+        self._reported_tag = state.node_tag
         # The groups that need no decision until their record, a report about them or `_fresh_tags` changes.
         self._settled_keys: set[str] = set()
         self._fresh_tags: set[str] = set()  # of the nodes that have reported lately
@@ -68,13 +71,14 @@ class Supervision(Service):
         self._suspended_since_ms: float | None = None  # as far as this node has seen
         state.listen(self._state_changed)
         state.register_report_receiver(self._take)
+        databases.roster.on_remove.append(lambda opened: self._outdated_keys.add(to_lower(opened.name)))
         databases.removal.reports.register_last_vectors(self._last_vectors)
 
     def _state_changed(self, changed: Changed) -> None:
         if keys := {key for table, key in changed if table == "records"}:
             self._topologies = None
             self._settled_keys -= keys
-            self._working.clear()
+            self._outdated_keys |= keys
 
     def _read_topologies(self) -> dict[str, Topology]:
         if self._topologies is None:
@@ -84,7 +88,7 @@ class Supervision(Service):
     async def run(self) -> None:
         """Report and decide every REPORT_MS, until cancelled."""
         while True:
-            await asyncio.sleep(limits.REPORT_MS / 1_000)
+            await sleep_until_tick(limits.REPORT_MS)
             self._databases.look_at_majority()
             if len(topology.nodes(self._state.topology)) > 1:
                 try:
@@ -137,24 +141,23 @@ class Supervision(Service):
             driver.transport.report(channel, reports.encode(frame))
 
     def _instance_reports(self) -> dict[str, InstanceReport]:
+        """Bring the reports up to date. That of a database which works and rests stays as it is."""
         tag = self._state.node_tag
-        for due in self._poll.take_due():
-            self._working.pop(due, None)
-        for closed in self._working.keys() - self._databases.open_databases():
-            del self._working[closed]
-        unchanged_keys = set(self._working.values())
-        by_key = {}
-        for key, group in self._read_topologies().items():
-            if key in unchanged_keys:
-                by_key[key] = self._reports[key]
-            elif tag in group.instances:
-                report = self._instance_report(key, group, is_member=tag in group.members)
-                by_key[key] = self._reports[key] = report
-                opened, _ = self._databases.look_up(key)
-                if opened is not None and report.state == OPEN:
-                    self._working[opened] = key
-        self._reports = by_key
-        return by_key
+        topologies = self._read_topologies()
+        if tag != self._reported_tag:
+            self._reported_tag = tag
+            self._outdated_keys.update(topologies)
+        keys = self._outdated_keys.union(to_lower(opened.name) for opened in self._poll.take_due())
+        self._outdated_keys = set()
+        for key in sorted(keys):
+            group = topologies.get(key)
+            if group is None or tag not in group.instances:
+                self._reports.pop(key, None)
+                continue
+            report = self._reports[key] = self._instance_report(key, group, is_member=tag in group.members)
+            if report.state != OPEN:
+                self._outdated_keys.add(key)
+        return self._reports
 
     def _instance_report(self, key: str, group: Topology, is_member: bool) -> InstanceReport:
         id = group.group_id
@@ -297,6 +300,8 @@ class Supervision(Service):
             self._fresh_tags = fresh_tags
             self._settled_keys.clear()
         topologies = self._read_topologies()
+        if len(self._settled_keys) == len(topologies):  # The keys are a subset, since a deletion unsettles its own.
+            return
         for key in topologies.keys() - self._settled_keys:
             if is_settled(key, topologies[key], self._nodes, now_ms):
                 self._settled_keys.add(key)

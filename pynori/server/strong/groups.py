@@ -19,6 +19,7 @@ class GroupTable:
         self.voters: dict[int, tuple[int, ...]] = {}  # that each should have, the preferred leader first
         self.survivors: dict[int, int] = {}  # of the frozen groups, the node from which each database continues
         self.unsettled: set[int] = set()  # the groups whose logs have other voters than they should
+        self._ended: dict[int, int] = {}
         self.follow({("cluster", key) for key in state.tables["cluster"]})
 
     def follow(self, changed: Changed) -> bool:
@@ -38,6 +39,7 @@ class GroupTable:
         before = self.entries.pop(number, None), self.voters.pop(number, None)
         self.survivors.pop(number, None)
         self.unsettled.discard(number)
+        self._ended.pop(number, None)
         if (entry := state.tables["cluster"].get(strong.group_key(number))) is None:
             return True
         if "survivor" in entry:
@@ -49,6 +51,8 @@ class GroupTable:
         else:
             voters = [node_id for node_id in entry["voters"] if topology.tag_of(state.topology, node_id)]
         self.entries[number] = entry
+        if entry["epoch"] and not entry["database"]:
+            self._ended[number] = entry["epoch"]
         self.voters[number] = tuple(voters)
         if set(voters) != set(strong.joined_ids(entry)):
             self.unsettled.add(number)
@@ -71,5 +75,4 @@ class GroupTable:
 
     def ended(self) -> dict[int, int]:
         """Return the epoch of each group that still has the commits of a sequence which no database uses."""
-        entries = self.entries.items()
-        return {number: entry["epoch"] for number, entry in entries if entry["epoch"] and not entry["database"]}
+        return dict(self._ended)

@@ -22,6 +22,7 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
@@ -285,7 +286,7 @@ class StrongService(Service):
                     await self._state.driver.propose("strong.abandon", {})  # Nobody would recover an unused group.
                 if await asyncio.to_thread(hosting.has_lost_files):
                     self._vanished = hosting
-            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            await sleep_until_tick(limits.DISK_WATCH_MS)
 
     async def _close_hosting(self, reason: str) -> None:
         hosting = self.hosting

@@ -66,9 +66,11 @@ class FenceLifter:
         with suppress(PynoriError):  # A database reports its own failure.
             self._look()
 
-    def note_position(self, position: int) -> None:
+    def note_position(self, position: int) -> bool:
+        """Look again if the files have changed, and return whether they have no fence to lift."""
         if position != self._clear_position and not self._look():
             self._clear_position = position
+        return position == self._clear_position
 
     def _look(self) -> bool:
         """Begin to lift the locks that are given up, and return whether there are any."""

@@ -114,6 +114,7 @@ class StrongInstance(Part, MemberHost):
         self._record_index = record["Etag"]
         self._has_new_record.set()
         self._fences.follow(record)
+        self.member.sequence.request_head()
         self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
         if has_new_topology:  # Even if this member is still the first, another one may have been in between.
             self._renew_output_route()
@@ -233,12 +234,16 @@ class StrongInstance(Part, MemberHost):
     def note_lag(self, is_lagging: bool) -> None:
         self._node.note_lag(self.sequence.group_number, is_lagging)
 
-    def note_head(self, head: Head, position: int) -> None:
-        """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
-        self._fences.note_position(position)
+    def note_head(self, head: Head, position: int) -> bool:
+        is_unfenced = self._fences.note_position(position)
         if head.last_number != self._noted_position:
             self._noted_position = position
             self._on_activity()
+        self._report_position(head, position)
+        return is_unfenced
+
+    def _report_position(self, head: Head, position: int) -> None:
+        """Report the position of this instance if the sequence has another one, so that it can be trimmed."""
         if head.trimmed == head.last_number == position or self._is_reporting:
             return
         tag = self._state.node_tag
