@@ -136,7 +136,9 @@ def unchecked_request(
     With `is_exact`, numbers are compared with all their digits.
     """
     members = QueryBody(text, parameters, start or None, page_size)
-    if not options.allow_stale:
+    if options.allow_stale:
+        members.allow_stale = True
+    else:
         members.wait_for_non_stale_results = True
         members.wait_for_non_stale_results_timeout = _timeout_text(options.timeout)
     if options.scan_first:

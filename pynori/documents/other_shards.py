@@ -85,7 +85,7 @@ class Neighbours(Protocol):
     async def fetch(self, ids: Sequence[str], has_json: bool = True, moment_id: str = "") -> list[Fetched]:
         """Return the document of each id from the shard that holds it, as it is now or at a held moment."""
 
-    async def ask(self, id: str, question: str) -> bytes:
+    async def ask(self, id: str, question: str, moment_id: str = "") -> bytes:
         """Return the result of a script's question about the extensions of a document, from the shard that holds it."""
 
     async def has_prefix(self, prefix: str) -> bool:
@@ -133,8 +133,10 @@ class DeferredReads:
     awaits `fetch_lacking`, and computes it again.
     """
 
-    def __init__(self, neighbours: Neighbours) -> None:
+    def __init__(self, neighbours: Neighbours, moment_id: str = "") -> None:
+        """With a `moment_id`, it reads the moments that the shards hold under that id."""
         self.holds = neighbours.holds
+        self._moment_id = moment_id
         self._neighbours = neighbours
         self._documents: dict[bytes | str, Fetched] = {}  # by `_key`, so that each spelling of an id reads the same
         self._results: dict[str, bytes] = {}  # by question
@@ -169,14 +171,15 @@ class DeferredReads:
         """Fetch those of some documents that other shards hold, unless they are here already."""
         wanted = [id for id in dict.fromkeys(ids) if _key(id) not in self._documents and not self.holds(id)]
         if wanted:
-            self._documents.update(zip(map(_key, wanted), await self._neighbours.fetch(wanted), strict=True))
+            fetched = await self._neighbours.fetch(wanted, moment_id=self._moment_id)
+            self._documents.update(zip(map(_key, wanted), fetched, strict=True))
 
     async def fetch_lacking(self) -> None:
         await self.fetch(self._lacking_ids)
         self._lacking_ids.clear()
         while self._lacking_questions:
             question, id = self._lacking_questions.popitem()
-            self._results[question] = await self._neighbours.ask(id, question)
+            self._results[question] = await self._neighbours.ask(id, question, self._moment_id)
 
 
 class BlockingReads:
@@ -185,7 +188,7 @@ class BlockingReads:
     def __init__(self, neighbours: Neighbours, loop: asyncio.AbstractEventLoop) -> None:
         self.holds = neighbours.holds
         self.neighbours = neighbours
-        self.moment_id = ""  # of the held moment from which documents are fetched
+        self.moment_id = ""  # of the held moment from which documents and their extensions are fetched
         self._loop = loop
 
     def read(self, id: str, conflict_raises: bool) -> Any:
@@ -211,7 +214,7 @@ class BlockingReads:
     def ask(self, topic: str, id: str, *values: Any) -> Any:
         """Return the result of a script's question about another shard's document."""
         question = msgspec.json.encode((topic, id, *values)).decode()
-        return msgspec.json.decode(self.wait_for(self.neighbours.ask(id, question)))
+        return msgspec.json.decode(self.wait_for(self.neighbours.ask(id, question, self.moment_id)))
 
     def wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
         import asyncio  # an embedded database opens without it

@@ -25,6 +25,7 @@ LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 STAMP_FIELD = "Pynori-Snapshot-Stamp"
 # The id of the cluster that a request is meant for. A node of another cluster acts as if it lacked the database.
 CLUSTER_FIELD = "Pynori-Cluster"
+ALLOW_STALE = "__allowStale"  # the parameter that stands for `AllowStale`, which RavenDB's clients cannot send
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids
 PATIENCE_KEY = "patiencems"  # the URL parameter of a batch that says how long it may wait for transactions
 STAGED_KEY = "staged"  # the URL parameter of a batch that names its staged body
@@ -151,3 +152,4 @@ class QueryBody(msgspec.Struct, rename="pascal", gc=False, omit_defaults=True):
     disable_auto_index_creation: bool | None = None
     scan_first: bool | str | None = None
     require_all_documents: bool | None = None
+    allow_stale: bool | None = None

@@ -253,6 +253,13 @@ class TimeoutExpired(RequestTimeout):
     code = "wait_expired"
 
 
+class IndexIsStale(RequestTimeout):
+    """A query of several shards has not got an up-to-date index in each. Another node would not get one either."""
+
+    status = 500
+    code = "index_is_stale"
+
+
 class OutcomeNotKnown(RequestTimeout):
     """A change was not confirmed. It may have been made, or may still be made."""
 

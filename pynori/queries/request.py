@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from pynori.documents.wire import SCAN_NEVER, SCAN_UNLESS_TIED
+from pynori.documents.wire import ALLOW_STALE, SCAN_NEVER, SCAN_UNLESS_TIED
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.json_text import encode, strict
@@ -60,6 +60,7 @@ class QueryRequest:
     widens_index: bool = True  # False: a new automatic index is built beside the others
     has_stable_pages: bool = False  # A page that cuts a tie does not scan.
     requires_all: bool = False  # Raise an error if documents are in conflict, or a static index could not index them.
+    allows_stale: bool = False  # On shards: a stale index may serve, though it may show a part of a batch.
     native_stages: bool = True  # False: every stage runs in its Python form
     trace_id: str = ""  # of the caller, for the slow-query log
     moment_id: str = ""  # On shards: the held moment that each of them reads.
@@ -125,6 +126,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         widens_index=not body.get("ScanFirst"),
         has_stable_pages=body.get("ScanFirst") in (SCAN_UNLESS_TIED, SCAN_NEVER),
         requires_all=bool(body.get("RequireAllDocuments")),
+        allows_stale=bool(body.get("AllowStale")) or parameters.get(ALLOW_STALE) is True,
     )
 
 

@@ -58,6 +58,7 @@ CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the da
 LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 COORDINATE_CALL: Final = "coordinate"
 FETCH_MOMENT_CALL: Final = "fetch from moment"
+ASK_MOMENT_CALL: Final = "question at moment"
 
 
 class Replaced(Exception):
@@ -301,10 +302,9 @@ class ShardInstance(ABC):
         source = MomentSource(self.shards, self.shards.map, moment_id) if moment_id else None
         return [document async for document in fetched_in_order(self.shards, ids, has_json, source)]
 
-    async def ask(self, id: str, question: str) -> bytes:
-        result: bytes = await self.shards.retrying(
-            lambda: self.shards.call(self.shards.map.shard_of(id), "question", question)
-        )
+    async def ask(self, id: str, question: str, moment_id: str = "") -> bytes:
+        call = (ASK_MOMENT_CALL, moment_id, question) if moment_id else ("question", question)
+        result: bytes = await self.shards.retrying(lambda: self.shards.call(self.shards.map.shard_of(id), *call))
         return result
 
     async def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:

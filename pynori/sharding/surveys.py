@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import closing
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot, key_of
@@ -17,6 +17,9 @@ from pynori.documents.database import Database
 from pynori.documents.locks import ChangedKeys
 from pynori.documents.precedence import HILO, WHOLE_DATABASE, last_change
 from pynori.errors import with_our_errors
+
+# In place of the key of a collection: any item. Counters, time series and the like change no collection's etag.
+ANY_ITEM: Final = b"\0"
 
 # A coordinator calls this with the name of a batch's locks once it has them all. An error aborts the batch.
 Confirm = Callable[[bytes], Awaitable[None]]
@@ -61,4 +64,4 @@ def _changes_any(snapshot: DocumentSnapshot, changes: ChangedKeys, collection_ke
 @with_our_errors
 def read_changed_etags(database: Database, collection_keys: Collection[bytes]) -> dict[bytes, int]:
     with closing(database.snapshot()) as snapshot:
-        return {key: last_change(snapshot, key) for key in collection_keys}
+        return {key: snapshot.counts()[2] if key == ANY_ITEM else last_change(snapshot, key) for key in collection_keys}

@@ -94,7 +94,7 @@ def test_the_old_index_serves_until_all_shards_have_built_its_replacement(db):
     wait_until(lambda: stats(db)["ReplacementOf/Counts"]["EntriesCount"] == 2)
     assert count() == ([3], False)
     db.ask("POST", "/indexes/replace", name="Counts", shardNumber=0)
-    assert count(WaitForNonStaleResults=False) == ([4], True)  # all shards use the new definition
+    assert count(WaitForNonStaleResults=False, AllowStale=True) == ([4], True)  # all shards use the new definition
     db.ask("POST", "/admin/indexes/start")
     wait_until(lambda: list(stats(db)) == ["Counts"])
     assert count() == ([6], False)
@@ -130,7 +130,7 @@ def test_an_automatic_index_stays_until_all_shards_have_built_a_wider_one(cluste
         narrow = "from Things group by Kind select count()"
         narrow_name = database.query(narrow)["IndexName"]
         database.ask("POST", "/admin/indexes/stop", shardNumber=1)
-        wide = database.query(f"{narrow}, sum(Size)", WaitForNonStaleResultsTimeout="00:00:00.3")
+        wide = database.query(f"{narrow}, sum(Size)", WaitForNonStaleResultsTimeout="00:00:00.3", AllowStale=True)
         assert wide["IsStale"]
         found = database.query(narrow)
         assert found["Results"][0]["Count"] == 3 and not found["IsStale"] and narrow_name in stats(database)

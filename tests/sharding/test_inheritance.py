@@ -46,7 +46,7 @@ def test_new_shards_build_a_disabled_or_paused_index_and_keep_it_disabled(cluste
 
         db.store({f"later/{number}": {"N": number} for number in range(10)})
         assert db.query("from index 'Paused'")["TotalResults"] == 30
-        result = db.query("from index 'Off'", WaitForNonStaleResults=False)
+        result = db.query("from index 'Off'", WaitForNonStaleResults=False, AllowStale=True)
         assert (result["TotalResults"], result["IsStale"]) == (20, True)
 
 

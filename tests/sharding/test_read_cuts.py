@@ -17,6 +17,12 @@ BY_BALANCE = {
     "Maps": ["from a in docs.Accounts select new { a.Balance, a.Bank }"],
 }
 
+BY_OTHER = {
+    "Name": "Groups",
+    "Maps": ["from a in docs.Accounts from other in a.Others select new { Other = other, Count = 1 }"],
+    "Reduce": "from r in results group r by r.Other into g select new { Other = g.Key, Count = g.Sum(x => x.Count) }",
+}
+
 
 @contextmanager
 def repeating(*writes):
@@ -39,11 +45,16 @@ def repeating(*writes):
         writer.result()
 
 
+def increment(id, delta):
+    operation = {"Type": "Increment", "CounterName": "Moved", "Delta": delta}
+    return {"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [operation]}}
+
+
 @pytest.fixture(scope="module", params=[1, 3], ids=["one copy", "three copies"])
 def bank(request, cluster):
     """A database in which 400 keep moving between three shards, and one token between two of them."""
     with cluster.database(3, request.param) as db:
-        db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE]})
+        db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE, BY_OTHER]})
         ids = [db.id_in(shard, "accounts/") for shard in range(3)]
         tokens = [db.id_in(shard, "tokens/") for shard in range(2)]
 
@@ -56,8 +67,12 @@ def bank(request, cluster):
             token = [put(tokens[number % 2], {}, "Tokens"), {"Type": "DELETE", "Id": tokens[1 - number % 2]}]
             db.through(cluster.nodes[number % 3]).save(*accounts, *token)
 
+        def move_counters(number):
+            db.through(cluster.nodes[number % 3]).save(*map(increment, ids, (-3, 1, 2)))
+
         move(0)
-        with repeating(move):
+        move_counters(0)
+        with repeating(move, move_counters):
             yield db, ids
 
 
@@ -77,7 +92,26 @@ def with_loads(db, ids):
 
 def without_waiting(db, ids):
     response = db.query("from index Balances", WaitForNonStaleResults=False)
-    return 400 if response["IsStale"] else balances(response["Results"])
+    return balances(response["Results"])
+
+
+def counted(response):
+    """Return 400 plus the sum of the included counters, which every batch leaves at 0."""
+    return 400 + sum(counter["TotalValue"] for own in response["CounterIncludes"].values() for counter in own)
+
+
+def counters_in_script(db, ids):
+    script = "{ Balance: 400 + a.Others.reduce((sum, id) => sum + counter(id, 'Moved'), 0) }"
+    return balances(db.query(f"from Accounts as a where id() = '{ids[0]}' select {script}")["Results"])
+
+
+def with_load_clause(db, ids):
+    query = f"from Accounts as a where id() = '{ids[0]}' load a.Others as all[] select {{ All: all }}"
+    return balances(db.query(query)["Results"][0]["All"])
+
+
+def included_by_groups(db, ids):
+    return balances(db.query("from index Groups include Other")["Includes"].values())
 
 
 def at_held_moment(db, ids):
@@ -110,6 +144,11 @@ TOTALS = {
     "facet": facet,
     "includes": with_includes,
     "loads": with_loads,
+    "load clause": with_load_clause,
+    "includes of groups": included_by_groups,
+    "counters of a query": lambda db, ids: counted(db.query("from Accounts include counters('Moved')")),
+    "counters of a load": lambda db, ids: counted(db.ask("POST", "/docs", {"Ids": ids}, counter="Moved")),
+    "counters in a script": counters_in_script,
     "stream": lambda db, ids: balances(db.ask("POST", "/streams/queries", {"Query": "from Accounts"})["Results"]),
     "prefix": lambda db, ids: balances(db.ask("GET", "/docs", startsWith="accounts/")["Results"]),
     "export": lambda db, ids: balances(db.ask("GET", "/collections/export", name="Accounts")["Results"]),
@@ -128,7 +167,7 @@ def test_no_count_sees_half_of_a_batch(bank):
     for _ in range(ROUNDS):
         assert db.query("from Tokens limit 0")["TotalResults"] == 1
         assert db.ask("GET", "/collections/stats")["Collections"]["Tokens"] == 1
-        assert db.send("GET", "/stats", headers={"Pynori-Read-Consistency": "strong"}).json["CountOfDocuments"] == 4
+        assert db.ask("GET", "/stats")["CountOfDocuments"] == 4
 
 
 def test_a_query_that_sees_a_write_sees_the_earlier_writes_of_other_shards(db):
@@ -146,11 +185,24 @@ def test_a_query_that_sees_a_write_sees_the_earlier_writes_of_other_shards(db):
             assert first >= second >= third >= first - 1
 
 
-def test_a_stopped_index_gives_a_stale_result(db):
+def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
     db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE]})
     db.query("from index Balances")
     db.ask("POST", "/admin/indexes/stop")
     db.store({"accounts/1": {"Balance": 1}}, "Accounts")
-    for headers in ({}, STALE):
-        response = db.send("POST", "/queries", {"Query": "from index Balances"}, headers).json
+    query = {"Query": "from index Balances"}
+    brief_wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.1"}
+    facets = {"Query": "from index Balances select facet(Bank)"}
+    for body in (query, query | brief_wait, facets, facets | brief_wait):
+        refusal = db.send("POST", "/queries", body)
+        assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
+        assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
+    for members, headers in (
+        ({}, STALE),
+        ({"AllowStale": True}, {}),
+        ({"QueryParameters": {"__allowStale": True}}, {}),
+    ):
+        response = db.send("POST", "/queries", query | members, headers).json
         assert (response["IsStale"], response["Results"]) == (True, [])
+    with pynori.open(f"{db.url}/{db.name}", allow_stale=True) as database:
+        assert database.query("from index Balances").is_stale

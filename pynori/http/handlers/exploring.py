@@ -93,7 +93,7 @@ def export(request: Request) -> Answer:
 async def _plan(request: Request, results_max: int) -> PlannedQuery | None:
     """Plan the query in the body, or return None if it needs an automatic index that does not exist."""
     query = query_in_body(request)
-    query = replace(query, page_size=min(query.page_size, results_max), creates_index=False)
+    query = replace(query, page_size=min(query.page_size, results_max), creates_index=False, allows_stale=True)
     try:
         return await plan_request_now(request, query)
     except IndexDoesNotExist:

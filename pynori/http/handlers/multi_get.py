@@ -222,7 +222,7 @@ def inner_request(outer: Request, entry: Entry) -> Request:
         body = msgspec.json.decode(body).encode()
     query = str(entry.query or "").removeprefix("?")
     lowered = lowered_fields(outer, fields) if fields else {}
-    if listener.strong_groups and READ_CONSISTENCY in outer.fields:
+    if READ_CONSISTENCY in outer.fields:
         lowered[READ_CONSISTENCY] = outer.fields[READ_CONSISTENCY]
     return InnerRequest(listener, outer.caller, method, path, query, lowered, route, database_name, body)
 

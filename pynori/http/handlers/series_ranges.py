@@ -38,6 +38,11 @@ def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
 
 def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     """Return the time series that a load includes."""
+    return included_series(snapshot, product(ids, includes_in(request)), on_loop)
+
+
+def includes_in(request: Request) -> list[Include]:
+    """Return the parts of time series that a load asks for."""
     query = request.query
     includes = []
     if "timeseries" in query:
@@ -49,7 +54,7 @@ def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[
     if "timeseriescount" in query:
         for name, count in parallel(request, "timeseriescount", "countvalue"):
             includes.append(Include.last(name, count))
-    return included_series(snapshot, product(ids, includes), on_loop)
+    return includes
 
 
 def entry_pieces(chunks: Iterator[bytes], follows_entries: bool = False) -> Iterator[bytes]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from functools import partial
 from itertools import chain
 from typing import Any, Final
@@ -40,7 +41,8 @@ from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
-from pynori.sharding.queries.page import ShardedQuery, encode_request
+from pynori.server.sharding.read_cuts import open_at_cut
+from pynori.sharding.queries.page import ShardedQuery, encode_request, needed_shards
 from pynori.sharding.shards import Shards
 
 START_CALL: Final = "by query"
@@ -112,12 +114,21 @@ def _start(server: Server, opened: OpenDatabase, order: Order) -> Operation:
 
 
 async def open_for_ids(server: Server, shards: Shards, request: QueryRequest) -> ShardedQuery:
-    """Open a query whose results are the ids of documents, with the present map. The caller must close it."""
+    """Open a query whose results are the ids of documents, at a cut of the present map. The caller must close it.
+
+    It may be stale, which the caller refuses unless its client has allowed that.
+    """
     plan, values = await plan_without_index(server, shards.map.record_name, request)
     by_query.refuse_groups(selects_by_terms(plan.query))
-    query = ShardedQuery(shards, shards.map, request, plan, values, wants_ids=True)
-    await query.open()
-    return query
+    shard_map = shards.map
+
+    async def open_parts(sent: QueryRequest) -> ShardedQuery:
+        query = ShardedQuery(shards, shard_map, sent, plan, values, wants_ids=True)
+        await query.open()
+        return query
+
+    members = needed_shards(shard_map, request, plan)
+    return await open_at_cut(shards, server.rand, replace(request, allows_stale=True), members, open_parts)
 
 
 async def id_batches(query: ShardedQuery, size: int) -> AsyncIterator[list[str]]:

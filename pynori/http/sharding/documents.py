@@ -44,7 +44,6 @@ def register(server: Server) -> None:
     operations.register(server)
     server.sharding.calls.register(listings.CALL, listings.serve)
     server.sharding.calls.register(listings.CONFLICTS_CALL, listings.check_conflicts)
-    server.sharding.calls.register(loads.REVISIONS_CALL, loads.serve_revisions)
     server.sharding.calls.register(revisions.REVERT_CALL, revisions.serve_revert)
     server.sharding.calls.register(revisions.PLAN_CALL, revisions.serve_plan)
 

@@ -80,7 +80,7 @@ async def values(orchestrator: Orchestrator) -> Answer:
 
 async def _open(orchestrator: Orchestrator, asked: QueryRequest, results_max: int) -> ShardedQuery | None:
     """Open a query, or return None if it needs an automatic index that does not exist."""
-    asked = replace(asked, page_size=min(asked.page_size, results_max), creates_index=False)
+    asked = replace(asked, page_size=min(asked.page_size, results_max), creates_index=False, allows_stale=True)
     try:
         return await open_query(orchestrator, asked)
     except IndexDoesNotExist:

@@ -17,6 +17,7 @@ import msgspec
 
 from pynori.documents.other_shards import Fetched
 from pynori.documents.precedence import WHOLE_DATABASE
+from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import IndexDoesNotExist, with_our_errors
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.held_moments import queries_in_body
@@ -30,7 +31,7 @@ from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.leases import Lease
 from pynori.server.sharding.read_cuts import HOLD_CALL, ReadCut
-from pynori.sharding.instance import FETCH_MOMENT_CALL, read_documents
+from pynori.sharding.instance import ASK_MOMENT_CALL, FETCH_MOMENT_CALL, read_documents
 from pynori.sharding.queries.shard_context import shards_of_cut
 
 RELEASE_CALL: Final = "release moment"
@@ -123,8 +124,15 @@ async def _serve_fetch(opened: OpenDatabase, id: str, ids: list[str]) -> list[Fe
     return await instance_of(opened).read_in_thread(read)
 
 
+@with_our_errors
+def _serve_question(opened: OpenDatabase, id: str, question: str) -> bytes:
+    with closing(opened.held_moments.copy_documents(id)) as snapshot:
+        return answer(snapshot, question, SHARD_ANSWERS)
+
+
 def register(server: Server) -> None:
     calls = server.sharding.calls
     calls.register(HOLD_CALL, partial(_serve_hold, server))
     calls.register(FETCH_MOMENT_CALL, _serve_fetch, Needs.OPEN)
+    calls.register(ASK_MOMENT_CALL, _serve_question, Needs.OPEN)
     calls.register(RELEASE_CALL, lambda opened, id: opened.held_moments.release(id), Needs.OPEN)

@@ -5,25 +5,26 @@ fetches the documents in the order of the request. It notes the ids, change vect
 include paths, and then fetches those too.
 
 **Invariant:** the documents of a response have all of a batch, or none of it. A load is confirmed before it is sent.
-One that is too large to wait for that, or that writes keep outdating, reads snapshots that the shards hold.
+One that is too large to wait for that, or that writes keep outdating, reads snapshots that the shards hold. So does one
+that includes counters, time series or revisions, whose changes the etags of documents do not show.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import AsyncExitStack, aclosing, closing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing
 from functools import partial
+from itertools import product, starmap
 from typing import Any, Final
-from urllib.parse import urlencode
 
-import msgspec
 from pynori_core.base import xxh3_64_of
 from pynori_core.documents import key_of
 from pynori_core.encoding import parse_json
 
 from pynori import limits
 from pynori.documents.other_shards import ForeignDocument, as_read
-from pynori.documents.revisions import included_revisions
+from pynori.documents.precedence import WHOLE_DATABASE
+from pynori.documents.revisions import moment_ticks
 from pynori.errors import LimitExceeded, with_our_errors
 from pynori.http.core.conditions import IF_NONE_MATCH
 from pynori.http.core.response import (
@@ -37,21 +38,24 @@ from pynori.http.core.response import (
 )
 from pynori.http.core.stream import read_ahead
 from pynori.http.handlers import compare_exchange, documents
+from pynori.http.handlers.series_ranges import includes_in
 from pynori.http.sharding.load_sources import HeldDocuments, LatestDocuments
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.queries.json_text import fields_of
+from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, WantedSeries
 from pynori.queries.results.includes import ids_at
 from pynori.rql.ast import split_path
 from pynori.runtime.scheduling import gil
-from pynori.server.databases.open_database import OpenDatabase
-from pynori.sharding.instance import DocumentSource, fetched_in_order
-from pynori.sharding.shards import together
+from pynori.server.sharding.read_cuts import ReadCut
+from pynori.sharding.instance import DocumentSource, MomentSource, fetched_in_order
+from pynori.sharding.queries.members import held_extensions
+from pynori.sharding.queries.page import Closable
 
-REVISIONS_CALL: Final = "included revisions"
 ONE_MISSING: Final = b'{"Results":[null],'
 _ATTEMPTS_BEFORE_SNAPSHOTS: Final = 3
-# Query keys that the orchestrator handles itself. The others are passed on to the documents' shards.
-_NOT_FOR_SHARDS: Final = ("id", "include", "cmpxchg", "revisions", "metadataonly")
+_SERIES_KEYS: Final = frozenset(("timeseries", "timeseriestime", "timeseriescount"))
+
+ReadExtensions = Callable[[Sequence[WantedExtensions]], Awaitable[dict[str, Any]]]
 
 
 def load(orchestrator: Orchestrator, ids: list[str]) -> Reply:
@@ -62,7 +66,30 @@ def load(orchestrator: Orchestrator, ids: list[str]) -> Reply:
         if len(ids) < 2 or all(orchestrator.map.shard_of(id) is shard for id in ids):
             return orchestrator.forward(shard)
     documents.check_load(ids, query.get("include") or [])
-    return _load_from_shards(orchestrator, ids)
+    if documents.INCLUDE_KEYS.isdisjoint(query):
+        return _load_from_shards(orchestrator, ids)
+    return _load_with_extensions(orchestrator, ids)
+
+
+async def _load_with_extensions(orchestrator: Orchestrator, ids: list[str]) -> Answer:
+    """Read a held cut of the shards that the load needs. Its includes may name further ones, for the next attempt."""
+    shards, shard_map = orchestrator.shards, orchestrator.map
+    names_revisions = any(orchestrator.request.texts("revisions"))  # A change vector does not name its document.
+    holders = shard_map.all_shards() if names_revisions else [shard for shard, _ in orchestrator.by_shard(ids or [""])]
+
+    async def begin(moment_id: str) -> tuple[MomentSource, list[str]]:
+        source = MomentSource(shards, shard_map, moment_id)
+        return source, await _Load(orchestrator, ids, source).find_included_ids()
+
+    while True:
+        cut = ReadCut(shards, holders, [WHOLE_DATABASE], orchestrator.request.server.rand)
+        (source, included_ids), held = await cut.open_held([], begin)
+        lacking = [shard for shard, _ in orchestrator.by_shard(included_ids) if shard not in holders]
+        if not lacking:
+            loading = _Load(orchestrator, ids, source, partial(held_extensions, source, holders=holders))
+            return await loading.respond(loading.pieces_from(held))
+        await held.aclose()
+        holders = [*holders, *lacking]
 
 
 async def _load_from_shards(orchestrator: Orchestrator, ids: list[str]) -> Answer:
@@ -103,7 +130,14 @@ async def _hold_snapshots(orchestrator: Orchestrator, ids: list[str]) -> HeldDoc
 class _Load:
     """A load that needs several shards. A large response is streamed, and has no ETag."""
 
-    def __init__(self, orchestrator: Orchestrator, ids: list[str], source: DocumentSource) -> None:
+    def __init__(
+        self,
+        orchestrator: Orchestrator,
+        ids: list[str],
+        source: DocumentSource,
+        read_extensions: ReadExtensions | None = None,
+    ) -> None:
+        self._read_extensions = read_extensions
         self._source = source
         self._orchestrator = orchestrator
         self._request = request = orchestrator.request
@@ -116,11 +150,11 @@ class _Load:
         self._included: dict[bytes, None] = {}
         self._revision_vectors: dict[str, None] = {}
         self._value_keys: dict[str, None] = {}
-        self._guards: dict[str, Any] = {}
+        self._found_ids: dict[str, None] = {}
 
     async def respond(self, pieces: AsyncIterator[bytes]) -> Answer:
         answer = await read_ahead(StreamResponse(pieces), limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
-        if isinstance(answer, StreamResponse) or self._guards:
+        if isinstance(answer, StreamResponse):
             return answer
         if len(self._ids) == 1 and answer.body.startswith(ONE_MISSING):
             return Response(304 if documents.NOT_FOUND_ETAG in self._request.etags(IF_NONE_MATCH) else 404)
@@ -138,7 +172,7 @@ class _Load:
                     await self._result(fetched)
         return [key.decode() for key in self._included]
 
-    async def pieces_from(self, held: HeldDocuments) -> AsyncIterator[bytes]:
+    async def pieces_from(self, held: Closable) -> AsyncIterator[bytes]:
         """Yield `pieces`, and then release the snapshots."""
         async with aclosing(held), aclosing(self.pieces()) as pieces:
             async for piece in pieces:
@@ -165,6 +199,7 @@ class _Load:
         yield b"}%b}" % await self._other_members()
 
     async def _result(self, document: ForeignDocument) -> bytes:
+        self._found_ids[document.id] = None
         if not (self._include_paths or self._revision_paths or self._value_paths or self._metadata_only):
             return document.json
         is_large = document.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
@@ -186,55 +221,27 @@ class _Load:
 
     async def _other_members(self) -> bytes:
         """Return the members for counters, time series, revisions and compare-exchange values, each after a comma."""
-        members: dict[str, Any] = {}
-        for part in await self._parts_of_shards():
-            self._guards |= _members(part.get("CompareExchangeValueIncludes", b"{}"))
-            for name in ("CounterIncludes", "TimeSeriesIncludes"):
-                if name in part:
-                    members.setdefault(name, {}).update(_members(part[name]))
-            if "RevisionIncludes" in part:
-                members.setdefault("RevisionIncludes", []).extend(_items(part["RevisionIncludes"]))
-        if "revisions" in self._request.query:
-            members.setdefault("RevisionIncludes", []).extend(await self._named_revisions())
-        text = b"," + encode_json(members)[1:-1] if members else b""
-        if not (self._value_paths or self._guards):
+        text = b""
+        if self._read_extensions is not None:
+            members = await self._read_extensions([self._wanted_extensions()])
+            members.pop("IncludedCounterNames", None)  # Only the response to a query has it.
+            text = b"," + encode_json(members)[1:-1]
+        if not self._value_paths:
             return text
-        if self._value_paths:  # the client may have written them through another node
-            await self._request.server.databases.catch_up("")
+        await self._request.server.databases.catch_up("")  # the client may have written them through another node
         find = compare_exchange.finder(self._request.server.state, self._orchestrator.map.record_name)
-        return text + documents.values_member(self._value_keys, find, self._guards)
+        return text + documents.values_member(self._value_keys, find, {})
 
-    async def _parts_of_shards(self) -> list[dict[str, msgspec.Raw]]:
-        """Ask the documents' own shards for their extensions and atomic guards."""
-        query = {key: values for key, values in self._request.query.items() if key not in _NOT_FOR_SHARDS}
-        if documents.INCLUDE_KEYS.isdisjoint(query) and self._request.text("txmode") != "ClusterWide":
-            return []
-        query_text = urlencode({**query, "metadataonly": ["true"]}, doseq=True)
-        orchestrator = self._orchestrator
-        # The empty id belongs to no document. With it, a shard responds in full even if its only document is missing.
-        responses = await together(
-            orchestrator.whole(shard, method="POST", query=query_text, body=encode_json({"Ids": [*ids, ""]}))
-            for shard, ids in orchestrator.by_shard(self._ids)
-        )
-        return [_members(response.body) for response in responses]
-
-    async def _named_revisions(self) -> list[msgspec.Raw]:
-        """Fetch the included revisions. All shards are asked, because a change vector does not name its document."""
-        if not self._revision_vectors:
-            return []
-        shards, vectors = self._orchestrator.map.all_shards(), list(self._revision_vectors)
-        parts = await self._orchestrator.shards.call_each(shards, REVISIONS_CALL, vectors)
-        return [revision for part in parts for revision in _items(part)]
-
-
-async def serve_revisions(opened: OpenDatabase, vectors: Sequence[str]) -> bytes:
-    @with_our_errors
-    def read() -> bytes:
-        with closing(opened.database.snapshot()) as snapshot:
-            return encode_json(included_revisions(snapshot, vectors, (), None)["RevisionIncludes"])
-
-    return await gil.run(True, read)
-
-
-_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+    def _wanted_extensions(self) -> WantedExtensions:
+        """Return what the request includes of the documents that were found."""
+        request = self._request
+        wanted = WantedExtensions()
+        if "counter" in request.query:
+            wanted.counters = dict.fromkeys(self._found_ids, tuple(request.texts("counter")))
+        if not _SERIES_KEYS.isdisjoint(request.query):
+            wanted.series = list(starmap(WantedSeries.of, product(self._found_ids, includes_in(request))))
+        if "revisions" in request.query or "revisionsbefore" in request.query:
+            before = request.text("revisionsbefore")
+            ticks = moment_ticks(before, "'revisionsBefore'") if before else None
+            wanted.revisions = WantedRevisions(list(self._revision_vectors), list(self._found_ids), ticks)
+        return wanted

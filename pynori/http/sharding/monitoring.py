@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import reduce
+from functools import partial, reduce
 from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import merge_vectors
 
-from pynori.errors import PynoriError
 from pynori.http.core.barriers import READ_CONSISTENCY
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
@@ -21,7 +19,6 @@ from pynori.http.sharding.rules import HERE, ONE_SHARD, Rules, each, own, summed
 from pynori.server.server import Server
 from pynori.sharding.shards import together
 
-_CUT_WAIT_S: Final = 3.0
 SHARED_COUNTS: Final = ("CountOfIndexes", "CountOfIdentities", "CountOfCompareExchange")  # each shard reports all
 
 
@@ -38,13 +35,9 @@ async def statistics(orchestrator: Orchestrator) -> Response:
 
 
 async def _read_statistics(orchestrator: Orchestrator) -> list[Response]:
-    """Read a cut. As without shards, statistics also serve to repair a database, so by default they do not insist."""
-    if READ_CONSISTENCY in orchestrator.request.fields:
-        return await orchestrator.at_cut(orchestrator.from_each)
-    with suppress(PynoriError, TimeoutError):
-        async with asyncio.timeout(_CUT_WAIT_S):
-            return await orchestrator.at_cut(orchestrator.from_each)
-    return await orchestrator.from_each()
+    """Read a cut. Without the header field, a member that no majority answers would report what it has."""
+    fields = {READ_CONSISTENCY: b"strong"} | orchestrator.request.fields
+    return await orchestrator.at_cut(partial(orchestrator.from_each, fields=fields))
 
 
 def _index_summaries(summaries: Sequence[Any]) -> list[Any]:

@@ -42,10 +42,12 @@ from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.leases import Lease
 from pynori.sharding.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
-from pynori.sharding.queries.members import EXTENSIONS_CALL, SERIES_CALL, call_for_series
+from pynori.sharding.queries.members import EXTENSIONS_CALL, HELD_EXTENSIONS_CALL, SERIES_CALL, call_for_series
 from pynori.sharding.queries.page import INDEX_CALL, NewIndex
 
 if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
     from pynori.queries.results.series_query import SeriesResult
 
 decode_request = msgspec.json.Decoder(QueryRequest).decode
@@ -78,6 +80,11 @@ def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard])
     return open_natively([pipelines_of(server, opened) for opened in instances], request)
 
 
+def _snapshot_at(opened: OpenDatabase, moment_id: str) -> DocumentSnapshot:
+    """Return the documents of a held moment, or for an empty id the present ones."""
+    return opened.held_moments.copy_documents(moment_id) if moment_id else opened.database.snapshot()
+
+
 class QueryParts:
     """The open parts of queries on one node. Belongs to its event loop."""
 
@@ -92,6 +99,7 @@ class QueryParts:
         calls.register(MEMBERS_CALL, self.members, Needs.OPEN)
         calls.register(INDEX_CALL, self.create_index)
         calls.register(EXTENSIONS_CALL, self.read_extensions)
+        calls.register(HELD_EXTENSIONS_CALL, self.read_extensions, Needs.OPEN)
         calls.register(SERIES_CALL, self.read_series)
 
     async def create_index(self, opened: OpenDatabase, request_json: bytes) -> None:
@@ -125,7 +133,7 @@ class QueryParts:
         assert instance is not None
         instance.admit()  # it may have waited for its index
         run_series = partial(call_for_series, instance.shards, request)
-        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
+        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series, request.moment_id)
         opening, execution = await self._server.query_threads.answer(planned, part.open, part.may_block)
         if execution is None:
             return opening
@@ -170,13 +178,13 @@ class QueryParts:
 
         return await self._server.query_threads.run(read, job)
 
-    async def read_extensions(self, opened: OpenDatabase, sent: Any) -> bytes:
-        """Return the JSON of the members that have some included extensions."""
+    async def read_extensions(self, opened: OpenDatabase, sent: Any, moment_id: str = "") -> bytes:
+        """Return the JSON of the members that have some included extensions, now or at a held moment."""
         wanted = msgspec.convert(sent, WantedExtensions)
 
         @with_our_errors
         def read() -> bytes:
-            with closing(opened.database.snapshot()) as snapshot:
+            with closing(_snapshot_at(opened, moment_id)) as snapshot:
                 return encode(wanted.members(snapshot))
 
         return await self._server.query_threads.run(read, Job(opened.database.id))
@@ -187,13 +195,14 @@ class QueryParts:
         """Run one time-series query of a query whose match is in another shard."""
         from pynori.queries.results.series import SeriesFunctions  # slow to import
 
-        query_plan, values = await plan_without_index(self._server, opened.name, decode_request(request_json))
+        request = decode_request(request_json)
+        query_plan, values = await plan_without_index(self._server, opened.name, request)
         database = opened.database
         functions = SeriesFunctions(query_plan.query, values, database.series_configuration)
 
         @with_our_errors
         def read() -> SeriesResult:
-            with closing(database.wide_snapshot()) as snapshot:
+            with closing(database.widen(_snapshot_at(opened, request.moment_id), request.moment_id)) as snapshot:
                 return functions.run_by_key(snapshot, key, id, decode(bound_json))
 
         # The query threads may all be waiting for calls like this one.

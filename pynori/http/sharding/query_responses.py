@@ -120,7 +120,7 @@ async def whole(query: ShardedQuery, clock: Clock, began_ms: float) -> Pieces:
         await query.close_parts()
         async for piece in included_documents(query.shards, parts, query.included_source):
             yield piece
-        members = await further_members(query.shards, parts)
+        members = await further_members(query.shards, parts, query.included_source)
     yield _ending(query, members, clock, began_ms)
 
 

@@ -20,7 +20,7 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.guards import GUARDABLE, NOTHING_EXPIRES
-from pynori.errors import DatabaseClosed, PreconditionFailed, RequestTimeout
+from pynori.errors import DatabaseClosed, IndexIsStale, PreconditionFailed, RequestTimeout
 from pynori.indexes.targets import give_up
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides
@@ -118,6 +118,8 @@ class HeldMoments:
             if source is not None and (index := await source.find()) is not None:
                 indexes.append(index)
         indexes = list({index.latest: None for index in indexes})
+        if is_leased and all(request.wait_ms is None for request in requests):
+            _refuse_stopped(indexes)
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
                 moment = await self._open(indexes, on_snapshot)
@@ -294,8 +296,12 @@ def _is_gone(index: Index) -> bool:
     return index.is_deleted or index.is_reopening or index.successor is not None
 
 
+def _refuse_stopped(indexes: Sequence[Index]) -> None:
+    """Raise IndexIsStale for an index that cannot catch up, so that a query which has not asked to wait does not."""
+    for index in indexes:
+        if not index.may_run and index.is_stale():
+            raise IndexIsStale(f"the index '{index.name}' is stale, and paused or disabled. Start or enable it.")
+
+
 def _still_stale(index: Index) -> RequestTimeout:
-    return RequestTimeout(
-        f"the index '{index.name}' is still stale after the timeout. Retry, or open the database with a longer timeout "
-        "or with allow_stale=True."
-    )
+    return RequestTimeout(f"the index '{index.name}' is still stale after the timeout. Retry, or wait longer.")

@@ -143,9 +143,14 @@ class Part:
         totals: Totals,
         wants_ids: bool,
         call_for_series: CallForSeries,
+        moment_id: str,
     ) -> None:
-        """With `wants_ids`, the outcome of a match that passes the filter is its id, and nothing is projected."""
+        """With `wants_ids`, the outcome of a match that passes the filter is its id, and nothing is projected.
+
+        With a `moment_id`, the other shards are read at the moments that they hold under it.
+        """
         self._call_for_series = call_for_series
+        self._moment_id = moment_id
         plan = planned.plan
         self._is_eager = is_eager(plan.query, plan.page, planned.request) and not wants_ids
         self._depth = depth_of(plan.page)
@@ -217,7 +222,7 @@ class Part:
             return
         snapshot = rows[0].snapshot
         blocking_read = snapshot.elsewhere
-        reads = DeferredReads(self._neighbours)
+        reads = DeferredReads(self._neighbours, self._moment_id)
         snapshot.elsewhere = reads.read
         try:
             load_documents(rows, self.planned.plan.query, self.planned.values)
@@ -231,7 +236,8 @@ class Part:
         """Answer a question about the extensions of a document, which may be in another shard."""
         if self._neighbours.holds(id):
             return ANSWERS[topic](snapshot, id, *values)
-        return decode(self._wait_for(self._neighbours.ask(id, encode((topic, id, *values)).decode())))
+        question = encode((topic, id, *values)).decode()
+        return decode(self._wait_for(self._neighbours.ask(id, question, self._moment_id)))
 
     def _run_series(self, owner_id: str, key: SeriesKey, id: str, bound: Mapping[str, Any]) -> SeriesResult | None:
         if not owner_id or self._neighbours.holds(owner_id):

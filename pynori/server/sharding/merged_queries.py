@@ -13,10 +13,13 @@ A `Source` describes the index that one shard has read.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping
+import asyncio
+import weakref
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import closing, suppress
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
@@ -61,8 +64,9 @@ from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.kept_groups import GroupsSnapshot, KeptGroups, Responses
 from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, check_size, fold, plan_of, rows_in
 from pynori.server.sharding.read_cuts import HeldCut, open_at_cut, scan_at_cut
+from pynori.sharding.instance import MomentSource
 from pynori.sharding.queries.members import call_for_series, included_extensions
-from pynori.sharding.queries.shard_context import context_ids, queried_shards
+from pynori.sharding.queries.shard_context import context_ids, follows_references, queried_shards
 from pynori.sharding.shards import Instance, Shards
 
 if TYPE_CHECKING:
@@ -113,15 +117,18 @@ class _MergedExecution(Execution):
     """Reads included counters, time series and revisions from the shards that hold them."""
 
     def __init__(
-        self, shards: Shards, reads: BlockingReads, context: QueryContext, found: Found, stages: ResultStages
+        self, query: MergedQuery, reads: BlockingReads, context: QueryContext, found: Found, stages: ResultStages
     ) -> None:
         super().__init__(context, found, stages)
-        self._shards = shards
+        self._shards = query.shards
+        self._source = query.held_source
         self._reads = reads
 
     def _extension_members(self) -> dict[str, Any]:
         wanted = self._includes.wanted_extensions()
-        return {} if wanted == WantedExtensions() else self._reads.wait_for(included_extensions(self._shards, [wanted]))
+        if wanted == WantedExtensions():
+            return {}
+        return self._reads.wait_for(included_extensions(self._shards, [wanted], self._source))
 
 
 class MergedQuery(PlannedQuery):
@@ -130,6 +137,38 @@ class MergedQuery(PlannedQuery):
     index: MergedIndex
     answers: Answers | None  # the facets or suggestions, unless they are made of the merged groups
     shards: Shards
+    held_source: MomentSource | None = None  # where it loads and includes, if not in the present
+    _release_cut: Callable[[], object] | None = None
+
+    def keep(self, held: HeldCut) -> None:
+        """Close a cut when the query has run, or when it is dropped without a run."""
+        loop = asyncio.get_running_loop()
+        release = weakref.finalize(self, _close_from_any_thread, held, loop)
+        release.atexit = False
+        self._release_cut = release
+
+    def close(self) -> None:
+        super().close()
+        if self._release_cut is not None:
+            self._release_cut()
+
+    def _end(self, context: QueryContext) -> None:
+        super()._end(context)
+        if context.owns_snapshots and self._release_cut is not None:
+            self._release_cut()
+
+    def _context(self, documents: DocumentSnapshot, moment: Moment | None, overrides: Overrides) -> QueryContext:
+        if (reads := self._blocking_reads()) is not None:
+            documents.elsewhere = reads.read
+        return super()._context(documents, moment, overrides)
+
+    def _blocking_reads(self) -> BlockingReads | None:
+        """Return how it reads documents. At a held moment, it fetches those of its own shard too."""
+        reads = self._pipelines.database.blocking_reads()
+        if reads is not None and self.held_source is not None:
+            reads.moment_id = self.held_source.moment_id
+            reads.holds = lambda id: False
+        return reads
 
     @property
     def stamp_of_shards(self) -> str:
@@ -169,12 +208,12 @@ class MergedQuery(PlannedQuery):
         groups = self.index.groups
         if groups is not None and groups.late_count and can_place_late_groups(self.plan.query):
             overrides = overrides._replace(indexed=partial(KeyOrderedQuery, groups))
-        reads = self._pipelines.database.blocking_reads()
+        reads = self._blocking_reads()
         if reads is None:  # its conversion was cancelled
             return overrides
         return overrides._replace(
             reads_other_shards=True,
-            execution=partial(_MergedExecution, self.shards, reads),
+            execution=partial(_MergedExecution, self, reads),
             answers={topic: partial(_ask, reads, topic) for topic in ANSWERS},
             series_elsewhere=partial(self._run_series, reads),
         )
@@ -184,7 +223,13 @@ class MergedQuery(PlannedQuery):
     ) -> SeriesResult | None:
         if not owner_id or reads.holds(owner_id):
             return None
-        return reads.wait_for(call_for_series(self.shards, self.request, owner_id, key, id, encode(bound)))
+        request = replace(self.request, moment_id=reads.moment_id)
+        return reads.wait_for(call_for_series(self.shards, request, owner_id, key, id, encode(bound)))
+
+
+def _close_from_any_thread(held: HeldCut, loop: asyncio.AbstractEventLoop) -> None:
+    if not loop.is_closed():
+        asyncio.run_coroutine_threadsafe(held.aclose(), loop)
 
 
 def _finished_rows(answers: Answers, indexed: IndexedQuery) -> tuple[Found, Finished]:
@@ -196,11 +241,13 @@ def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, 
     return ANSWERS[topic](snapshot, id, *values) if reads.holds(id) else reads.ask(topic, id, *values)
 
 
-class _MergedParts(NamedTuple):
+@dataclass(slots=True)
+class _MergedParts:
     """What the shards have sent for one query, as `read_cuts.py` sees it."""
 
     merged: MergedIndex
     answers: Answers | None
+    held: HeldCut | None = None
 
     @property
     def stamps(self) -> list[str]:
@@ -210,11 +257,12 @@ class _MergedParts(NamedTuple):
     def is_stale(self) -> bool:
         return self.merged.is_stale
 
-    def mark_stale(self) -> None:
-        self.merged.sources = [msgspec.structs.replace(source, is_stale=True) for source in self.merged.sources]
+    @property
+    def index_name(self) -> str:
+        return self.merged.sources[0].name
 
     async def keep(self, held: HeldCut) -> None:
-        await held.aclose()
+        self.held = held
 
     async def aclose(self) -> None:
         self.merged.index.read().close()
@@ -248,8 +296,16 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
             parts = await open_at_cut(shards, server.rand, request, queried_shards(shards.map, request), merge_parts)
         else:
             parts = await merge_parts(request)
-    planned.index, planned.answers = parts
+    planned.index = parts.merged
+    planned.answers = parts.answers
     planned.shards = shards
+    moment_id = request.moment_id if parts.held is None else parts.held.id
+    if moment_id and follows_references(request):
+        planned.held_source = MomentSource(shards, shards.map, moment_id)
+    if parts.held is not None and planned.held_source is not None:
+        planned.keep(parts.held)
+    elif parts.held is not None:
+        await parts.held.aclose()
     return planned
 
 

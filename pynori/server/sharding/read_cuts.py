@@ -6,14 +6,14 @@ the instant before the first confirmation, and had all of each batch or none of 
 
 A read that writes have outdated takes precedence over them (`precedence.py`) and tries again. A query needs that only
 while the shards take their snapshots. They *hold* those (`queries/pipeline/held.py`), and the query waits for its index
-and runs afterwards.
+and runs afterwards. If the index does not reach them, the query fails, unless it has asked for a stale result.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, TypeVar
@@ -23,7 +23,9 @@ import msgspec
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.guards import etags_in
-from pynori.errors import Overloaded, PreconditionFailed, RequestTimeout
+from pynori.documents.precedence import WHOLE_DATABASE
+from pynori.documents.wire import ALLOW_STALE
+from pynori.errors import IndexIsStale, Overloaded, PreconditionFailed, RequestTimeout
 from pynori.queries.pipeline.held import new_moment_id
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
@@ -34,13 +36,15 @@ from pynori.server.sharding import isolation, precedence
 from pynori.sharding.cuts import close_streams
 from pynori.sharding.queries.shard_context import follows_references, shards_of_cut
 from pynori.sharding.shards import Shards, together
-from pynori.sharding.surveys import Survey
+from pynori.sharding.surveys import ANY_ITEM, Survey
 
 T = TypeVar("T")
 HOLD_CALL: Final = "hold moment"
-BRIEF_WAIT_MS: Final = 250  # for its index, of a query that has not asked to wait
 _RETRY_S: Final = 0.02
-_RETRY_S_MAX: Final = 2.0  # beyond the wait for the index
+_STALE_ADVICE: Final = (
+    "A stale index may show a part of a batch over several shards. To accept that, pass allow_stale=True, "
+    f"'AllowStale' or the query parameter {ALLOW_STALE} = true."
+)
 
 
 class ReadCut:
@@ -49,7 +53,7 @@ class ReadCut:
     def __init__(self, shards: Shards, members: Sequence[Shard], collection_keys: Sequence[bytes], rand: Rand) -> None:
         self._shards = shards
         self._members = members
-        self._collection_keys = collection_keys
+        self._collection_keys = [*collection_keys, ANY_ITEM] if WHOLE_DATABASE in collection_keys else collection_keys
         self._rand = rand
 
     async def read(
@@ -121,6 +125,36 @@ class ReadCut:
             raise
         return held
 
+    async def open_held(
+        self, queries: Sequence[QueryRequest], open_at: Callable[[str], Awaitable[T]], is_outdated: bool = False
+    ) -> tuple[T, HeldCut]:
+        """Hold a cut, and return the result of `open_at`, which gets the id of its moments. The caller closes the cut.
+
+        Raises IndexIsStale if the shards do not all get the indexes of the queries in the time that those allow.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + max(map(_wait_s, queries), default=limits.QUERY_WAIT_MS_DEFAULT / 1_000)
+        while True:
+            try:
+                async with AsyncExitStack() as unused:
+                    held = await self._hold_indexes(queries, is_outdated)
+                    unused.push_async_callback(held.aclose)
+                    opened = await open_at(held.id)
+                    unused.pop_all()
+                return opened, held
+            except PreconditionFailed as error:  # An index was replaced, or a shard has failed over.
+                if loop.time() > deadline:
+                    raise IndexIsStale(f"the shards cannot hold a common snapshot: {error.message}") from error
+            await asyncio.sleep(_RETRY_S)
+
+    async def _hold_indexes(self, queries: Sequence[QueryRequest], is_outdated: bool) -> HeldCut:
+        try:
+            return await self.hold(queries, is_leased=True, is_outdated=is_outdated)
+        except RequestTimeout as error:
+            if not queries:
+                raise
+            raise IndexIsStale(f"{error.message} {_STALE_ADVICE}") from error
+
     async def _take_snapshots(self, queries_json: bytes, is_leased: bool) -> HeldCut:
         held = HeldCut()
 
@@ -155,7 +189,8 @@ class OpenedQuery(Protocol):
     @property
     def is_stale(self) -> bool: ...
 
-    def mark_stale(self) -> None: ...
+    @property
+    def index_name(self) -> str: ...
 
     async def keep(self, held: HeldCut) -> None:
         """Take over the moments that the query reads, and close them when it no longer needs them."""
@@ -173,7 +208,10 @@ async def open_at_cut(
     members: Sequence[Shard],
     open_query: Callable[[QueryRequest], Awaitable[Opened]],
 ) -> Opened:
-    """Open a query so that it reads a cut, or else says that it is stale. `members` are the shards of its matches."""
+    """Open a query so that it reads a cut. `members` are the shards of its matches. Raises IndexIsStale.
+
+    Only a query that allows it, or that reads a single shard, may be stale.
+    """
     if request.moment_id or len(shards.map.shards) == 1:
         return await open_query(request)
     reads_later = follows_references(request)
@@ -183,19 +221,23 @@ async def open_at_cut(
     if len(members) == 1:
         await cut.wait_for_batches()
         return await open_query(request)
+    loop = asyncio.get_running_loop()
+    wait_end = loop.time() + _wait_s(request)
     async with AsyncExitStack() as unused:
         first = await open_query(request)  # It also creates the index, and raises the errors of the query.
         unused.push_async_callback(first.aclose)
-        has_waited_in_vain = first.is_stale and request.wait_ms is not None
         may_be_current = not (first.is_stale or reads_later)
-        if not has_waited_in_vain and not (may_be_current and await cut.is_current(first.stamps)):
-            with suppress(RequestTimeout):
-                opened, held = await _open_held(cut, request, open_query, is_outdated=may_be_current)
-                await opened.keep(held)
-                return opened
-            first.mark_stale()
-        unused.pop_all()
-        return first
+        if (first.is_stale and request.allows_stale) or (may_be_current and await cut.is_current(first.stamps)):
+            unused.pop_all()
+            return first
+        if first.is_stale and loop.time() >= wait_end:
+            raise IndexIsStale(
+                f"the index '{first.index_name}' is still stale after the timeout. Retry, or wait longer. "
+                + _STALE_ADVICE
+            )
+    opened, held = await cut.open_held([request], _at_moment(open_query, request), is_outdated=may_be_current)
+    await opened.keep(held)
+    return opened
 
 
 async def scan_at_cut(
@@ -206,26 +248,14 @@ async def scan_at_cut(
         await scan(request)
         return
     cut = ReadCut(shards, shards_of_cut(shards.map, [request]), [collection_of(parsed(request))], rand)
-    _, held = await _open_held(cut, request, scan, is_outdated=False)
+    _, held = await cut.open_held([request], _at_moment(scan, request))
     await held.aclose()
 
 
-async def _open_held(
-    cut: ReadCut, request: QueryRequest, open_query: Callable[[QueryRequest], Awaitable[T]], is_outdated: bool
-) -> tuple[T, HeldCut]:
-    """Open a query on held moments. Raises RequestTimeout if its index does not reach them in time."""
-    loop = asyncio.get_running_loop()
-    wait_ms = request.wait_ms or BRIEF_WAIT_MS
-    deadline = loop.time() + wait_ms / 1_000 + (0 if request.wait_ms is None else _RETRY_S_MAX)
-    while True:
-        try:
-            async with AsyncExitStack() as unused:
-                held = await cut.hold([replace(request, wait_ms=wait_ms)], is_leased=True, is_outdated=is_outdated)
-                unused.push_async_callback(held.aclose)
-                opened = await open_query(replace(request, moment_id=held.id))
-                unused.pop_all()
-            return opened, held
-        except PreconditionFailed as error:  # An index was replaced, or a shard has failed over.
-            if loop.time() > deadline:
-                raise RequestTimeout(f"the shards cannot hold a common snapshot: {error.message}") from error
-        await asyncio.sleep(_RETRY_S)
+def _at_moment(run: Callable[[QueryRequest], Awaitable[T]], request: QueryRequest) -> Callable[[str], Awaitable[T]]:
+    return lambda moment_id: run(replace(request, moment_id=moment_id))
+
+
+def _wait_s(request: QueryRequest) -> float:
+    """Return how long a query waits for its index."""
+    return min(request.wait_ms or limits.QUERY_WAIT_MS_DEFAULT, limits.INDEX_WAIT_MS_MAX) / 1_000

@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from pynori.cluster.model.sharding import ShardMap
+from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.documents.counters import check_included
 from pynori.documents.other_shards import Fetched, ForeignDocument, as_read
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
 from pynori.queries.results.includes import check_included_count, included_member
 from pynori.queries.sharding.part import Members
-from pynori.sharding.instance import DocumentSource, fetched_in_order
+from pynori.sharding.instance import DocumentSource, MomentSource, fetched_in_order
 from pynori.sharding.queries.page import encode_request
 from pynori.sharding.shards import Shards, together
 from pynori.text.filters import lower
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from pynori.queries.results.series_query import SeriesResult
 
 EXTENSIONS_CALL: Final = "query extensions"
+HELD_EXTENSIONS_CALL: Final = "extensions at moment"
 SERIES_CALL: Final = "query series"
 
 _decode_extensions = msgspec.json.Decoder(dict[str, dict[str, msgspec.Raw] | list[msgspec.Raw]]).decode
@@ -58,18 +59,34 @@ def _read(fetched: Fetched, id: str) -> ForeignDocument | None:
     return as_read(fetched, conflict_raises=True)
 
 
-async def further_members(shards: Shards, parts: Sequence[Members]) -> dict[str, Any]:
+async def further_members(shards: Shards, parts: Sequence[Members], source: MomentSource | None) -> dict[str, Any]:
     """Return the members of the response other than `Includes`: the annotations and the included extensions."""
     members: dict[str, Any] = {}
     for part in parts:
         _add_annotations(members, msgspec.json.decode(part.annotations))
-    return members | await included_extensions(shards, [part.extensions for part in parts])
+    return members | await included_extensions(shards, [part.extensions for part in parts], source)
 
 
-async def included_extensions(shards: Shards, parts: Sequence[WantedExtensions]) -> dict[str, Any]:
-    """Return the members of the response that have counters, time series and revisions."""
+async def included_extensions(
+    shards: Shards, parts: Sequence[WantedExtensions], source: MomentSource | None
+) -> dict[str, Any]:
+    """Return the members of the response that have counters, time series and revisions, now or at a held moment."""
     wanted = [part for part in parts if part != WantedExtensions()]
-    return await shards.retrying(partial(_read_extensions, shards, wanted)) if wanted else {}
+    if not wanted:
+        return {}
+    if source is None:
+        return await shards.retrying(partial(_read_present_extensions, shards, wanted))
+    return await held_extensions(source, wanted, source.map.all_shards())
+
+
+async def held_extensions(
+    source: MomentSource, wanted: Sequence[WantedExtensions], holders: Sequence[Shard]
+) -> dict[str, Any]:
+    """Return such members from a held moment. `holders` are the shards that may have one of the extensions."""
+    by_number = _by_holder(source.map, wanted)
+    call = source.shards.call
+    calls = (call(shard, HELD_EXTENSIONS_CALL, by_number[shard.number], source.moment_id) for shard in holders)
+    return _merge_extensions(await together(calls))
 
 
 async def call_for_series(
@@ -109,13 +126,17 @@ def _extend_lists(lists: dict[str, list[str]], additions: dict[str, list[str]]) 
         lists.setdefault(key, []).extend(items)
 
 
-async def _read_extensions(shards: Shards, wanted: Sequence[WantedExtensions]) -> dict[str, Any]:
+async def _read_present_extensions(shards: Shards, wanted: Sequence[WantedExtensions]) -> dict[str, Any]:
     """Ask each shard for the wanted extensions that it holds, and merge the results."""
     shard_map = shards.map
     by_number = _by_holder(shard_map, wanted)
     calls = (shards.call(shard, EXTENSIONS_CALL, by_number[shard.number]) for shard in shard_map.all_shards())
+    return _merge_extensions(await together(calls))
+
+
+def _merge_extensions(responses: Sequence[bytes]) -> dict[str, Any]:
     members: dict[str, Any] = {}
-    for json in await together(calls):
+    for json in responses:
         for name, value in _decode_extensions(json).items():
             if isinstance(value, dict):
                 members.setdefault(name, {}).update(value)

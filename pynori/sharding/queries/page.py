@@ -184,14 +184,13 @@ class ShardedQuery:
     def is_stale(self) -> bool:
         return self.facts.is_stale
 
-    def mark_stale(self) -> None:
-        """Have the response say that it may lack some writes."""
-        self.facts.is_stale = True
-        self.facts.result_etag = etag_number(self.facts.result_etag, True)
+    @property
+    def index_name(self) -> str:
+        return self.facts.index_name
 
     @property
     def included_source(self) -> MomentSource | None:
-        """Where its included documents are read, if not in the present."""
+        """Where its included documents and extensions are read, if not in the present."""
         moment_id = self.request.moment_id
         return MomentSource(self.shards, self._map, moment_id) if moment_id else None
 

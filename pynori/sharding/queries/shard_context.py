@@ -18,16 +18,17 @@ import msgspec
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.documents.wire import SHARD_CONTEXT
 from pynori.errors import InvalidQuery
+from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.queries.sharding.part import has_scripts, reads_other_shards
-from pynori.rql.ast import Query, is_call, is_id, walk
+from pynori.rql.ast import Call, Query, is_call, is_id, walk
 from pynori.rql.parser import parse
 
 _TEXTS_CACHED: Final = 1_024  # A program has few queries, apart from their parameters.
-_REFERENCE: Final = re.compile("load|include", re.IGNORECASE)  # also in scripts
+_REFERENCE: Final = re.compile("load|include|counter|timeseries|attachment", re.IGNORECASE)  # also in scripts
 _CONTEXT_NAME: Final = SHARD_CONTEXT.encode()
 
 
@@ -78,12 +79,18 @@ def queried_shards(shard_map: ShardMap, request: QueryRequest) -> Sequence[Shard
 
 
 def follows_references(request: QueryRequest) -> bool:
-    """Return whether a query may include or load documents, which it reads after it has found its matches."""
+    """Return whether a query may include or load documents or extensions, which it reads after its matches."""
     return _REFERENCE.search(request.text) is not None and _has_references(parsed(request))
 
 
 def _has_references(query: Query) -> bool:
-    return bool(query.includes or query.loads) or has_scripts(query)
+    fields = () if query.select is None else query.select.fields
+    counters = (node for field in fields for node in walk(field.expression) if _names_owner_of_counter(node))
+    return bool(query.includes or query.loads) or has_scripts(query) or any(counters)
+
+
+def _names_owner_of_counter(node: object) -> bool:
+    return isinstance(node, Call) and len(node.arguments) > 1 and to_lower(node.name) in ("counter", "counterraw")
 
 
 def shards_of_cut(shard_map: ShardMap, requests: Sequence[QueryRequest]) -> Sequence[Shard]:
