@@ -28,6 +28,7 @@ from pynori.documents import receipts
 from pynori.security.keys import Key
 
 DIGEST_SIZE_BYTES: Final = 12
+_BITMAP_SIZE_BYTES: Final = 4_096  # as `backup_bitmap` gives them
 _UNIQUE_PREFIX: Final = b"unique/"
 _AFTER_UNIQUE: Final = b"unique0"  # the first key after all with that prefix
 NUMBER: Final = struct.Struct("<Q")  # A bitmap's block begins with its number in this form, and each row with its etag.
@@ -56,6 +57,24 @@ def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
         yield from _cut(piece, _records(moment.snapshot, piece == Piece.COLLECTIONS))
     moment.snapshot.close()
     yield from agreed_blocks(moment)
+
+
+def blocks_at_cut(snapshot: DocumentSnapshot, closure_etag: int) -> Iterator[tuple[Piece, bytes]]:
+    """Yield the bitmaps and collections that a shard had at a cut, if that was its last row and only locks followed.
+
+    The cut's closure was a live row then, and has been erased since.
+    """
+    number = -1
+    has_closure = False
+    while not has_closure:
+        found = backup_bitmap(snapshot, number + 1)
+        closure_number, closure_bit = divmod(closure_etag, _BITMAP_SIZE_BYTES * 8)
+        number, bitmap = found if found and found[0] <= closure_number else (closure_number, bytes(_BITMAP_SIZE_BYTES))
+        if has_closure := number == closure_number:
+            earlier_rows = int.from_bytes(bitmap, "little") & ((1 << closure_bit) - 1)
+            bitmap = (earlier_rows | 1 << closure_bit).to_bytes(_BITMAP_SIZE_BYTES, "little")
+        yield Piece.BITMAP, NUMBER.pack(number) + bitmap
+    yield from _cut(Piece.COLLECTIONS, _records(snapshot, of_collections=True))
 
 
 def agreed_blocks(moment: Moment) -> Iterator[tuple[Piece, bytes]]:

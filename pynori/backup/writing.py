@@ -19,10 +19,11 @@ from datetime import datetime, timedelta
 
 from pynori_core.documents import DocumentSnapshot
 from pynori_core.tools import backup_rows, backup_standing
+from pynori_core.writer import SHARD_LOCKS
 
 from pynori import limits
 from pynori.backup import names
-from pynori.backup.blocks import blocks_of, digest_of, digests_in
+from pynori.backup.blocks import agreed_blocks, blocks_at_cut, blocks_of, digest_of, digests_in
 from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.files import SHARDED_VERSION, VERSION, FileWriter, Piece, Sample, Summary, mark_of
 from pynori.backup.index_images import image_pieces
@@ -35,6 +36,8 @@ from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
+
+_LOCK_ROWS_MAX = 64  # that a shard may have written since its last part, and still count as unchanged
 
 _now_ms = SystemClock().monotonic_ms
 
@@ -88,12 +91,29 @@ class Backup:
     @with_our_errors
     def is_needed(self) -> bool:
         """Return False if nothing has changed since the backup that this one would continue. Blocks."""
-        if self._previous is None or self._last_etag() != self._etag:
+        if self._previous is None or (self.shard is None and self._last_etag() != self._etag):
             return True
         with self._source.moment() as moment:
             if self._is_previous_doubtful(moment):
                 return True
-            return b"".join(digest_of(*block, self._key) for block in blocks_of(moment)) != self._previous.blocks
+            if self.shard is not None:
+                return self._has_changed_since_cut(moment, self._previous)
+            return self._digests_of(blocks_of(moment)) != self._previous.blocks
+
+    def _has_changed_since_cut(self, moment: Moment, previous: Summary) -> bool:
+        """Return whether a shard has changed other than by the end of the cut at which its previous part was made.
+
+        The counters and positions in the tree `database` change with that, so its blocks are not compared.
+        """
+        rows = moment.snapshot.extensions_since(0, previous.last_etag, _LOCK_ROWS_MAX, False)
+        if len(rows) == _LOCK_ROWS_MAX or any((row.kind, row.id) != ("NOTE", SHARD_LOCKS) for row in rows):
+            return True
+        first_blocks = self._digests_of(blocks_at_cut(moment.snapshot, previous.last_etag))
+        last_blocks = self._digests_of(agreed_blocks(moment))
+        return not (previous.blocks.startswith(first_blocks) and previous.blocks.endswith(last_blocks))
+
+    def _digests_of(self, blocks: Iterable[tuple[Piece, bytes]]) -> bytes:
+        return b"".join(digest_of(*block, self._key) for block in blocks)
 
     def _is_previous_doubtful(self, moment: Moment) -> bool:
         """Return whether a restore would pass over the previous file by default, but take one of this moment."""

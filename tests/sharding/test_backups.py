@@ -177,6 +177,20 @@ def test_a_restore_leaves_the_kept_files_of_a_deleted_shard_alone(cluster, tmp_p
     assert all(folder.exists() for folder in folders)
 
 
+@pytest.mark.parametrize("copies", [1, 3])
+def test_a_task_writes_nothing_for_shards_that_have_not_changed(cluster, tmp_path, copies):
+    with cluster.database(3, copies) as db:
+        id = db.id_in(0)
+        db.store({id: {}})
+        task_id = add_task(db, tmp_path)
+        assert run_task(db, tmp_path, task_id, True)
+        for change in (put(id, {"Number": 1}), {"Type": "DELETE", "Id": id}):
+            assert not run_task(db, tmp_path, task_id, False)
+            db.save(change)
+            assert run_task(db, tmp_path, task_id, False)
+        assert not run_task(db, tmp_path, task_id, False)
+
+
 def test_a_restore_that_fails_on_one_node_leaves_nothing(cluster, db, tmp_path):
     db.store({f"things/{number}": {} for number in range(9)})
     file = back_up(db, tmp_path)
