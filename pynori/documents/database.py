@@ -141,7 +141,7 @@ class Database:
         self.claim_turn: Callable[[int], Awaitable[None]] | None = None  # `Member.claim_turn`, likewise
         self.output_routes = OutputRoutes(self.execute)
         self.may_become_strong = False  # A conversion is under way.
-        self.locks = Locks(self.next_timestamp)
+        self.locks = Locks()
         self.precedence = PrecedenceQueue(clock, self.head)
         self._reader = DocumentReader(store)
         # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a

@@ -1,33 +1,28 @@
 """Locks on the documents of one instance, which keep them from changing until some transaction has been written.
 
 Most writes take no lock. `Holder` lists the kinds of transactions that do. Any other write of a client waits
-while one of its documents is locked. A read waits only if it asks for the state at a timestamp that the locking
-transaction may turn out to precede.
+while one of its documents is locked. The locks of batches over several shards are rows instead (`sharding/strong/`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 from operator import countOf
 
-from pynori_core.documents import Batch, batch_keys, key_of
-from pynori_core.writer import changed_keys
+from pynori_core.documents import Batch, batch_keys
 
 from pynori import limits
 from pynori.errors import DatabaseClosed, DocumentLocked, PynoriError, ShardUnavailable
-
-# The keys of the documents that a batch changes, as `changed_keys` gives them. None stands for any document.
-ChangedKeys = Mapping[bytes, Collection[bytes]] | None
 
 
 class Holder(Enum):
     """The kinds of transactions that take locks."""
 
-    SHARDED_BATCH = auto()  # a batch over several shards, from its trial until it is decided and written
+    SHARDED_BATCH = auto()  # the stored part of a batch over several shards, until `upgrade/` has ended it
     CLUSTER_TRANSACTION = auto()  # a checked cluster-wide transaction, from its check until it is applied
     SESSION = auto()  # the transaction of a cluster-wide session, likewise. Several of them can lock one document.
     PATCH = auto()  # a patch that has lost a race, while it is prepared again
@@ -37,16 +32,13 @@ class Lock:
     """The set of documents that a batch touches: some by their keys, and all that have certain prefixes."""
 
     __slots__ = (
-        "changes",
         "holder",
         "is_abandoned",
         "keys",
-        "name",
         "owner",
         "prefixes",
         "released",
         "taken_at",
-        "timestamp_min",
     )
 
     def __init__(
@@ -58,16 +50,8 @@ class Lock:
         self.owner = owner
         self.holder = holder
         self.taken_at = 0.0  # by the time of the event loop
-        self.timestamp_min = 0  # the ticks at which it was taken; its batch gets no earlier timestamp
         self.released = asyncio.Event()
         self.is_abandoned = False  # its holder has closed, and will not release it
-        self.name = b""  # of its transaction
-        self.changes: ChangedKeys = None
-
-    def announce(self, name: bytes, batch: Batch) -> None:
-        """Say what the holder is going to change, for the transactions whose queries that would outdate."""
-        self.name = name
-        self.changes = changed_keys(batch)
 
     @classmethod
     def of_keys(cls, keys: Iterable[bytes], holder: Holder) -> Lock:
@@ -106,12 +90,9 @@ class Lock:
 class Locks:
     """The locks that are held. Belongs to one event loop."""
 
-    __slots__ = ("_by_key", "_next_timestamp", "_shared", "_waiting", "_with_prefixes", "of_batches")
+    __slots__ = ("_by_key", "_shared", "_waiting", "_with_prefixes")
 
-    def __init__(self, next_timestamp: Callable[[], int]) -> None:
-        """next_timestamp: returns the ticks that a write to this instance would get now."""
-        self._next_timestamp = next_timestamp
-        self.of_batches: dict[Lock, None] = {}  # all but those of patches and sessions, even if they have no keys
+    def __init__(self) -> None:
         self._by_key: dict[bytes, Lock] = {}
         self._shared: dict[bytes, list[Lock]] = {}  # those of sessions, by key
         self._with_prefixes: list[Lock] = []
@@ -173,16 +154,6 @@ class Locks:
         while (blocker := self.blocker_of(wanted, is_accepted)) is not None:
             await self.wait_for(blocker, deadline)
 
-    async def wait_for_earlier(self, timestamp: int, id: str | None, deadline: float) -> None:
-        """Return when the batches have ended that lock a document now, and may be dated no later than `timestamp`.
-
-        With None for `id`, any document counts. Raises ShardUnavailable or DocumentLocked.
-        """
-        key = None if id is None else key_of(id)
-        for lock in {*self._by_key.values(), *self._with_prefixes}:
-            if lock.timestamp_min <= timestamp and (key is None or lock.has(key)):
-                await self.wait_for(lock, deadline)
-
     async def wait_for(self, lock: Lock, deadline: float) -> None:
         """Wait until a lock is released. Raise its error once it has been held for too long, or at the deadline.
 
@@ -202,7 +173,7 @@ class Locks:
 
     def abandon(self, holder: Holder) -> None:
         """Have all who wait for the locks of a holder raise DatabaseClosed, because it is closing."""
-        for lock in (*self._by_key.values(), *self._with_prefixes, *self.of_batches):
+        for lock in (*self._by_key.values(), *self._with_prefixes):
             if lock.holder is holder:
                 lock.is_abandoned = True
                 lock.released.set()
@@ -214,10 +185,7 @@ class Locks:
             for key in lock.keys:
                 self._shared.setdefault(key, []).append(lock)
             return
-        lock.timestamp_min = self._next_timestamp()
         self._by_key.update(dict.fromkeys(lock.keys, lock))
-        if lock.holder is not Holder.PATCH:
-            self.of_batches[lock] = None
         if lock.prefixes:
             self._with_prefixes.append(lock)
 
@@ -236,7 +204,6 @@ class Locks:
                 del self._shared[key]
 
     def _release_exclusive(self, lock: Lock) -> None:
-        self.of_batches.pop(lock, None)
         if len(self._by_key) == len(lock.keys) == countOf(self._by_key.values(), lock):  # No other lock has a key.
             self._by_key.clear()
         else:

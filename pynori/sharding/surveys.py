@@ -14,12 +14,14 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot, key_of
 
 from pynori.documents.database import Database
-from pynori.documents.locks import ChangedKeys
 from pynori.documents.precedence import HILO, WHOLE_DATABASE, last_change
 from pynori.errors import with_our_errors
 
 # In place of the key of a collection: any item. Counters, time series and the like change no collection's etag.
 ANY_ITEM: Final = b"\0"
+
+# The keys of the documents that a batch changes, as `changed_keys` gives them. None stands for any document.
+ChangedKeys = Mapping[bytes, Collection[bytes]] | None
 
 # A coordinator calls this with the name of a batch's locks once it has them all. An error aborts the batch.
 Confirm = Callable[[bytes], Awaitable[None]]

@@ -1,4 +1,4 @@
-"""A client whose writes the cluster agrees on after a trial, as it does for the sessions of a once strong database.
+"""A client whose writes the cluster agrees on after a trial, as stored logs may hold them.
 
 It drives `Agreement` directly, so that one test can mix such writes with sessions that have precedence.
 """
@@ -16,7 +16,7 @@ async def commit_checked(node, transaction):
     commands, checks = transaction.commands, transaction.checks or {}
     documents = [{"id": c.id, "document": c.body and bytes(c.body).decode(), "guard": None} for c in commands]
 
-    def make_trial(positions):
+    def make_trial():
         batch, writes = opened.database.batch(), {}
         for id, change_vector in checks.items():
             batch.check(id, change_vector)
@@ -35,8 +35,8 @@ async def commit_checked(node, transaction):
     await node.state.driver.read_barrier()
     agreement = Agreement(node.server, opened, is_long=False)
     agreed = agreement.commit_checked([*checks, *(command.id for command in commands)], make_trial, propose)
-    index, results = await apply_here(opened, agreed, documents, is_checked=True)
-    await agreement.end_holds(index)
+    index, results = await apply_here(opened, agreed, documents)
+    await agreement.end_hold(index)
     return [
         ReceivedResult("PUT", command.id, result.change_vector)
         if command.body is not None

@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from pynori.http.batch.session_checks import SessionShare, check_session
 from pynori.server.parts import cluster_transactions, holds
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_checked_versions import (
@@ -325,22 +324,6 @@ def test_sessions_whose_vectors_do_not_fit_together_stop_no_node(tmp_path, monke
         for node in nodes:
             await node.state.compare_exchange.put("db", node.state.node_tag, 0, b"1")
         assert [node.state.driver.failure for node in nodes] == [None, None]
-
-    run(tmp_path, steps)
-
-
-def test_a_repeated_check_leaves_one_hold(tmp_path, monkeypatch):
-    monkeypatch.setattr(holds, "PROPOSER_SILENCE_S", 3_600)
-
-    async def steps(cluster):
-        a, _ = await pair(cluster)
-        opened = a.server.databases.find("db")
-        share = SessionShare({"users/1": []}, {}, is_guarded=True)
-        for _ in range(2):
-            await check_session(opened, "repeated", share)
-        assert database(a).locks
-        await opened.holds.end("repeated", 0)
-        assert not database(a).locks
 
     run(tmp_path, steps)
 

@@ -80,6 +80,18 @@ class Proposal:
         loaded[id] = vector
         return index
 
+    def expect_guards(self, index_of: Callable[[str], int]) -> None:
+        """Expect these guards instead of those that the change vectors name. The caller compares the versions."""
+        loaded = self.unguarded | self._guarded
+        self.unguarded = {}
+        self._guarded = {}
+        for write in self.documents:
+            if write["guard"] is not None:
+                id = write["id"]
+                write["guard"] = index_of(id)
+                if id in loaded:
+                    (self._guarded if write["guard"] else self.unguarded)[id] = loaded[id]
+
     def drop_missing_guards(self, violations: Sequence[Mapping[str, Any]]) -> bool:
         """Treat the documents whose guards do not exist as unguarded, and return whether no other violation remains.
 

@@ -25,34 +25,36 @@ from pynori.server.parts.holds import Check
 from pynori.server.parts.loaded_versions import find_outdated
 
 
-class SessionShare(msgspec.Struct, frozen=True, array_like=True):
-    """What one instance checks for a session."""
+class Session(msgspec.Struct, frozen=True):
+    """What the instance checks for a session."""
 
     writes: Writes  # empty if the group has no other instance
     unguarded: dict[str, str]  # by id, the change vector with which the client has read a document without a guard
     is_guarded: bool  # whether the transaction checks and writes guards
 
 
-async def check_session(opened: OpenDatabase, hold_id: str, share: SessionShare) -> Check:
-    """Check a share. Unless `hold_id` is empty, its documents are held under that id if the check succeeds.
+async def check_session(opened: OpenDatabase, hold_id: str, session: Session) -> Check:
+    """Check a session. Unless `hold_id` is empty, its documents are held under that id if the check succeeds.
 
     Raises: ClusterTransactionConcurrency if another transaction has written one of the unguarded documents.
     """
     if hold_id:
-        await opened.holds.take_for_session(hold_id, share.writes)
+        await opened.holds.take_for_session(hold_id, session.writes)
     try:
-        since = await _refuse_deleted(opened, share.unguarded) if share.unguarded else opened.transactions.applied_index
-        return Check(since, await _read_versions(opened, share) if share.writes else None)
+        since = (
+            await _refuse_deleted(opened, session.unguarded) if session.unguarded else opened.transactions.applied_index
+        )
+        return Check(since, await _read_versions(opened, session) if session.writes else None)
     except BaseException:
         opened.holds.release(hold_id)
         raise
 
 
-async def _read_versions(opened: OpenDatabase, share: SessionShare) -> CheckedVersions:
-    """Return the versions that a share replaces. If they cannot be named, it is left to win by its precedence."""
-    has_deletions = any(share.writes.values())
+async def _read_versions(opened: OpenDatabase, session: Session) -> CheckedVersions:
+    """Return the versions that a session replaces. If they cannot be named, it is left to win by its precedence."""
+    has_deletions = any(session.writes.values())
     try:
-        return await opened.holds.read_versions(share.writes, sets_guards=share.is_guarded and not has_deletions)
+        return await opened.holds.read_versions(session.writes, sets_guards=session.is_guarded and not has_deletions)
     except LimitExceeded:
         return CheckedVersions("", {}, {})
 

@@ -1,9 +1,10 @@
 """Cluster-wide transactions: batches of documents and compare-exchange values that are committed through Raft.
 
 `admit` validates the batch and builds its `Proposal`. `agree` has the cluster commit that, which yields its raft index.
-`apply_here` waits until the local instance, or each affected shard, has applied it, and collects the results. A result
-is a `Seen`, which describes the stored version, if the document arrived from another instance first or the request is a
-repetition.
+`apply_here` waits until the local instance has applied it, and collects the results. A result is a `Seen`, which
+describes the stored version, if the document arrived from another instance first or the request is a repetition.
+
+The documents of a strong database or of a shard never come this way (`strong_batches.py`).
 
 `batch/proposal.py` explains the guards that protect the documents.
 """
@@ -12,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from dataclasses import astuple
 from functools import partial
 from itertools import chain, starmap
 from typing import Any
@@ -20,12 +20,11 @@ from typing import Any
 from pynori_core.base import EngineError
 
 from pynori.cluster.model.compare_exchange import Basis
-from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
 from pynori.errors import (
     ClusterTransactionConcurrency,
-    DiskFull,
+    ConsistencyChanged,
     DuplicateValue,
     OutcomeNotKnown,
     PynoriError,
@@ -42,48 +41,29 @@ from pynori.limits import GIL_STEP_ITEMS, STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.cluster_transactions import Outcome, Seen
-from pynori.server.server import Server
-from pynori.sharding.shards import Shards, together
 
 DOCUMENT_COMMANDS = (Put, Delete)
-RESULTS_CALL = "transaction results"
-ROOM_CALL = "check room"
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
+    return await commit(request, commands, await admit(request, commands))
+
+
+async def commit(request: Request, commands: Sequence[AnyCommand], proposal: Proposal) -> Response:
+    """As `post`, for a batch that has been admitted."""
     opened, is_long = request.open_database(), is_long_request(request)
-    proposal = await admit(request, commands)
+    if proposal.documents and opened.is_strong:
+        raise ConsistencyChanged(f"the database '{opened.name}' is being converted. Try again.")
     agreement = Agreement(request.server, opened, is_long)
-    if opened.shard.instance is None:
-        try:
-            index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
-        except TimeoutExpired as error:
-            if not request.raft_request_id():
-                raise
-            raise RequestTimeout(error.message) from error  # The client repeats it at the next node.
-        await agreement.end_holds(index)
-    else:
-        index = await agree(request, proposal, agreement)
-        applied = await _finish_on_shards(opened, agreement, index, proposal.documents)
+    try:
+        index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
+    except TimeoutExpired as error:
+        if not request.raft_request_id():
+            raise
+        raise RequestTimeout(error.message) from error  # The client repeats it at the next node.
+    await agreement.end_hold(index)
     return await gil.run(is_long, partial(answer, commands, index, applied))
-
-
-async def _finish_on_shards(
-    opened: OpenDatabase, agreement: Agreement, index: int, documents: list[dict[str, Any]]
-) -> list[CommandResult | Seen]:
-    """Fetch the results of a committed transaction and end its holds, both at once.
-
-    Neither may wait for another shard. A shard keeps results only briefly, and a batch that waits for the hold on one
-    shard may keep another from applying its part.
-    """
-
-    async def end_holds() -> list[CommandResult | Seen]:
-        await agreement.end_holds(index)
-        return []
-
-    results, _ = await together([_results_of_sharded(opened, index, documents, is_checked=False), end_holds()])
-    return results
 
 
 def is_long_request(request: Request) -> bool:
@@ -98,8 +78,6 @@ async def admit(request: Request, commands: Sequence[AnyCommand]) -> Proposal:
         opened.database.admission.check_size()
     proposal = await make_proposal(request, commands, names, beside)
     await opened.database.admission.validate(proposal.trial)
-    if proposal.documents and opened.shard.instance is not None:
-        await check_room(opened.shard.instance.shards, proposal.documents)
     return proposal
 
 
@@ -157,35 +135,26 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         raise
 
 
-async def apply_here(
-    opened: OpenDatabase,
-    agreement: Awaitable[int],
-    documents: list[dict[str, Any]],
-    is_checked: bool = False,
-) -> Outcome:
+async def apply_here(opened: OpenDatabase, agreement: Awaitable[int], documents: list[dict[str, Any]]) -> Outcome:
     """Wait for the raft index of a transaction, and return it with the results of the commands for documents.
-
-    The results of a transaction that `is_checked` never describe a later version.
 
     Raises: the errors of `agreement`; TimeoutExpired for any failure after the commit.
     """
     if not documents:
         return await agreement, []
-    if opened.shard.instance is not None:
-        index = await agreement
-        return index, await _results_of_sharded(opened, index, documents, is_checked)
     is_committed = False
 
-    async def commit() -> int:
+    async def note_commit() -> int:
         nonlocal is_committed
         index = await agreement
         is_committed = True
         return index
 
     try:
-        index, applied = await opened.transactions.run(commit())
+        index, applied = await opened.transactions.run(note_commit())
         if not applied:  # it is asked for again, and was applied before
-            applied = await _earlier_results(opened, index, documents, is_checked)
+            seen = partial(opened.transactions.seen, index, documents)
+            applied = await gil.run(len(documents) > GIL_STEP_ITEMS, seen)
     except (PynoriError, EngineError) as error:
         if not is_committed:
             raise
@@ -196,100 +165,6 @@ async def apply_here(
 def _report_commit(error: Exception) -> TimeoutExpired:
     """Return the error for a failure after the commit. Most others would tell the client that nothing is stored."""
     return TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}")
-
-
-async def _results_of_sharded(
-    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
-) -> list[CommandResult | Seen]:
-    if opened.shard.instance is not None:
-        return await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
-    try:  # Its conversion was cancelled meanwhile.
-        return await results_here(opened, index, documents, is_checked)
-    except (PynoriError, EngineError) as error:
-        raise _report_commit(error) from error
-
-
-async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
-    """Raise DiskFull if a shard must not or cannot apply its part of a transaction, which the others would."""
-
-    async def ask_all() -> None:
-        shard_map = shards.map
-        grows: dict[int, bool] = {}  # by the number of the shard
-        for document in documents:
-            number = shard_map.shard_of(document["id"]).number
-            grows[number] = grows.get(number, False) or document["document"] is not None
-        await together(shards.call(shard_map.numbered(number), ROOM_CALL, grows[number]) for number in grows)
-
-    await shards.retrying(ask_all)
-
-
-def serve_room(opened: OpenDatabase, grows: bool) -> None:
-    if (reason := opened.database.admission.growth_refused) is not None:
-        raise DiskFull(reason)
-    if grows:
-        opened.database.admission.check_size()
-
-
-async def _earlier_results(
-    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
-) -> list[CommandResult | Seen]:
-    """Return results for a transaction whose own were not kept."""
-    is_long = len(documents) > GIL_STEP_ITEMS
-    if is_checked:
-        return await gil.run(is_long, partial(opened.transactions.recall_checked, index, documents))
-    return await gil.run(is_long, partial(opened.transactions.seen, index, documents))
-
-
-async def results_here(
-    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
-) -> list[CommandResult | Seen]:
-    """Return the results of an agreed transaction for some documents of one instance."""
-    results = await opened.transactions.results_at(index)
-    if len(results) != len(documents):  # the request is repeated, or another shard has held these buckets
-        return await _earlier_results(opened, index, documents, is_checked)
-    return results
-
-
-async def results_on_shards(
-    shards: Shards, index: int, documents: list[dict[str, Any]], is_checked: bool
-) -> list[CommandResult | Seen]:
-    """Return the results of an agreed transaction, once each shard has applied its documents. Raises TimeoutExpired."""
-    results: dict[int, CommandResult | Seen] = {}
-
-    async def ask(shard: Shard, positions: list[int]) -> None:
-        asked = [(documents[position]["id"], documents[position]["document"] is None) for position in positions]
-        for position, result in zip(
-            positions, await shards.call(shard, RESULTS_CALL, index, asked, is_checked), strict=True
-        ):
-            results[position] = CommandResult(result) if isinstance(result, bytes) else Seen(*result)
-
-    async def ask_all() -> None:
-        shard_map = shards.map
-        parts: dict[int, list[int]] = {}
-        for position, document in enumerate(documents):
-            if position not in results:
-                parts.setdefault(shard_map.shard_of(document["id"]).number, []).append(position)
-        await together(ask(shard_map.numbered(number), positions) for number, positions in parts.items())
-
-    try:
-        await shards.retrying(ask_all)
-    except (PynoriError, EngineError) as error:
-        raise TimeoutExpired(f"the transaction is committed, but a shard has not applied it yet: {error}") from error
-    return [results[position] for position in range(len(documents))]
-
-
-def register_calls(server: Server) -> None:
-    """Let the node that proposes a transaction ask a shard for its room, and then for its results."""
-
-    async def results_of(
-        opened: OpenDatabase, index: int, asked: list[tuple[str, bool]], is_checked: bool
-    ) -> list[Any]:
-        documents = [{"id": id, "document": None if gone else ""} for id, gone in asked]
-        results = await results_here(opened, index, documents, is_checked)
-        return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
-
-    server.sharding.calls.register(RESULTS_CALL, results_of)
-    server.sharding.calls.register(ROOM_CALL, serve_room)
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:

@@ -19,7 +19,7 @@ from pynori_core.base import xxh3_64_of
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, StoredValue
 from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
-from pynori.documents.database import Batch, CommandResult
+from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.guards import Guards
 from pynori.documents.patch import CheckCommand
 from pynori.documents.receipts import Receipt
@@ -42,7 +42,7 @@ from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, lo
 from pynori.http.batch.planning import ParsedBatch
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
-from pynori.http.handlers import cluster_batches, request_ids, unguarded_sessions
+from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.runtime.scheduling import gil
@@ -78,20 +78,50 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
 
 
 async def post_after_sequence(request: Request, parsed: ParsedBatch) -> Response:
-    """Commit a batch in a database that has been strong. Its documents lack guards, so versions are still checked."""
+    """Commit a session in a database that has been strong, whose commits have changed documents but no guards.
+
+    So the loaded versions are compared with the stored ones. The guards are read before that, and the cluster refuses
+    the transaction if another session has changed one of them since.
+    """
     writes = [command for command in parsed.commands if isinstance(command, Put | Delete)]
-    if not writes:
+    if not writes or request.flag("disableatomicdocumentwrites"):
         return await cluster_batches.post(request, parsed.commands)
     opened = request.open_database()
+    state = request.server.state
+    is_long = cluster_batches.is_long_request(request)
     if not opened.holds.has_all_documents:  # It may lack the receipt of this very batch.
         raise Unavailable(f"node {opened.database.node_tag} does not have all documents of '{opened.name}' yet")
-    checks = await gil.run(cluster_batches.is_long_request(request), partial(_expect_loaded_versions, request, writes))
-    try:
-        return await unguarded_sessions.post(request, parsed.commands, checks)
-    except ConcurrencyError as error:
-        if type(error) is ConcurrencyError:
-            raise _as_violation(error) from error
-        raise
+
+    def present_guard(id: str) -> int:
+        with suppress(CompareExchangeKeyTooBig):
+            if (guard := state.compare_exchange.get(opened.name, GUARD_PREFIX + id)) is not None:
+                return guard.index
+        return 0
+
+    proposal = await cluster_batches.admit(request, parsed.commands)
+    await state.driver.read_barrier()
+    await gil.run(is_long, partial(proposal.expect_guards, present_guard))
+    await opened.holds.catch_up(0)
+    ids = [document["id"] for document in proposal.documents]
+    error = await gil.run(is_long, partial(_find_changed, opened.database, ids, writes))
+    if error is not None and not state.transactions.index_of(request.raft_request_id()):  # A repetition is no conflict.
+        raise error
+    return await cluster_batches.commit(request, parsed.commands, proposal)
+
+
+@with_our_errors
+def _find_changed(database: Database, ids: list[str], writes: list[Put | Delete]) -> PynoriError | None:
+    """Return the error for a document that is not the version which its first write has loaded, if there is one."""
+    written_keys: set[bytes] = set()
+    for id, command in zip(ids, writes, strict=True):
+        if key(id) not in written_keys and (loaded := _loaded_version(command)) is not None:
+            head = database.head(id)
+            stored = "" if head is None else head.change_vector
+            if counts_of(stored) != counts_of(loaded):
+                reason = f"document '{id}' has the change vector '{stored}', but the session expects '{loaded}'"
+                return _violation(id, loaded, stored, reason)
+        written_keys.add(key(id))
+    return None
 
 
 class _StrongBatch:
@@ -271,8 +301,12 @@ def _find_receipt(request: Request) -> bytes | None:
 
 
 def _as_violation(error: ConcurrencyError) -> ClusterTransactionConcurrency:
+    return _violation(error.document_id, error.expected or "", error.actual or "", error.message)
+
+
+def _violation(id: str | None, expected: str, actual: str, reason: str) -> ClusterTransactionConcurrency:
     """Return the error that RavenDB's clients expect. It has numbers for versions, which here are sums of etags."""
-    expected, actual = (sum(counts_of(vector or "").values()) for vector in (error.expected, error.actual))
-    violation = {"Id": error.document_id, "Type": "Document", "Expected": expected, "Actual": actual}
-    message = f"Failed to execute cluster transaction due to the following issues: {error.message}"
+    expected_sum, actual_sum = (sum(counts_of(vector).values()) for vector in (expected, actual))
+    violation = {"Id": id, "Type": "Document", "Expected": expected_sum, "Actual": actual_sum}
+    message = f"Failed to execute cluster transaction due to the following issues: {reason}"
     return ClusterTransactionConcurrency(message, [violation])

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from pynori.http.batch import agreement
 from pynori.http.core.request import RequestListener, Route
-from pynori.http.handlers import cluster_batches, save_waits, unique
+from pynori.http.handlers import save_waits, unique
 from pynori.http.sharding import (
     definitions,
     documents,
@@ -57,8 +56,6 @@ def register_calls(listener: RequestListener) -> None:
     server.sharding.calls.register(PUBLISH, publish_record, Needs.OPEN)
     server.sharding.calls.register(CATCH_UP, catch_up, Needs.OPEN)
     save_waits.register_calls(listener)
-    cluster_batches.register_calls(server)
-    agreement.register_calls(server)
     unique.register_calls(server)
     forwarding.register(listener)
     for area in _AREAS:

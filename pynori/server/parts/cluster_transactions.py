@@ -39,7 +39,6 @@ from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, CheckedVersions, Transaction, guard_index
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
-from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Flag
@@ -60,9 +59,6 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-
-# How long a shard keeps a transaction's results, which the proposing node fetches from each shard.
-SHARD_RESULTS_KEPT_S = 10
 
 Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transaction, and the results of its commands
 
@@ -124,7 +120,7 @@ class ClusterTransactions(Part):
         finally:
             del self._runs[outcome]
             self._waiting -= 1
-            if not self._waiting and not is_shard(self._record):
+            if not self._waiting:
                 self._results.clear()
 
     async def _wait_until_applied(self, index: int) -> None:
@@ -147,12 +143,6 @@ class ClusterTransactions(Part):
         else:
             self._report_if_due()
 
-    async def results_at(self, index: int) -> list[CommandResult | Seen]:
-        """Apply the transactions up to a raft index, and return the results that a shard has kept of that one."""
-        await self._state.wait_for_index(index)
-        await self._wait_until_applied(index)
-        return self._results.pop(index, [])
-
     def seen(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
         """Return results for the transaction at a raft index, made from the documents' current versions."""
         vectors = self._present([each["id"] for each in documents])
@@ -171,24 +161,6 @@ class ClusterTransactions(Part):
         if is_gone or guard_index(vector, self.id) > index:
             vector = f"TRXN:{index}-{self.id}"
         return Seen(id, is_delete, vector)
-
-    @with_our_errors
-    def recall_checked(self, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
-        """Return the results of the checked transaction at raft index `index`, which was applied earlier.
-
-        They never have the change vector of a later version, which the client would mistake for that of its own write.
-        So they have none if the cluster's state has dropped the transaction. Any thread may call this.
-        """
-        for transaction in self._state.transactions.oldest(self._name, 1, index - 1):
-            if transaction.index == index and transaction.checked and len(transaction.commands) == len(documents):
-                return [write.result() for write in self._checked_writes(transaction, transaction.checked)]
-        results: list[CommandResult | Seen] = []
-        with contextlib.closing(self._database.snapshot()) as snapshot:
-            for document in documents:
-                newest = snapshot.newest(document["id"])
-                last_index = 0 if newest is None else guard_index(newest.change_vector, self._topology.transactions_id)
-                results.append(Seen(document["id"], document["document"] is None, "", has_deleted=last_index >= index))
-        return results
 
     def orphaned_guards(self, ids: Sequence[str]) -> dict[str, Any]:
         """Return the guards that ordinary deletions of these documents have left, as clients include them by key.
@@ -411,14 +383,12 @@ class ClusterTransactions(Part):
         self._applied = transaction.index
         if transaction.checked and self._database.conflict_count:
             self._on_conflicts([command.id for command in transaction.commands])
-        if self._waiting or is_shard(self._record):
+        if self._waiting:
             if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
                 # Drop the oldest entry. It belongs to another node's transaction, because this node never has that many
                 # proposals in progress.
                 del self._results[next(iter(self._results))]
             self._results[transaction.index] = results
-            if is_shard(self._record):
-                asyncio.get_running_loop().call_later(SHARD_RESULTS_KEPT_S, self._results.pop, transaction.index, None)
 
     async def _submit(self, group: list[Transaction]) -> list[list[CommandResult | Seen]]:
         """Write some transactions in one commit, and return the list of results for each."""

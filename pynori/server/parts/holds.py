@@ -54,8 +54,8 @@ IDLE_S: Final = 5.0  # The note on disk is erased after this long without a hold
 NOTE: Final = "holds"  # a position of the database: 1 while it may have holds
 
 
-class Check(msgspec.Struct, frozen=True, array_like=True):
-    """What an instance reports when it has accepted its part of a transaction."""
+class Check(msgspec.Struct, frozen=True):
+    """What an instance reports when it has accepted a transaction."""
 
     since: int  # It had applied all transactions up to this raft index.
     versions: CheckedVersions | None = None
@@ -137,7 +137,6 @@ class Holds(Part):
         """
         holder = Holder.CLUSTER_TRANSACTION
         lock = Lock.of_all(holder) if locks_all else Lock(trial, holder=holder)
-        lock.announce(id.encode(), trial)
         await self._database.locks.acquire(lock)
         self._taking_count += 1
         try:
@@ -159,7 +158,6 @@ class Holds(Part):
         is_long = len(document_ids) > limits.GIL_STEP_ITEMS
         lock = await gil.run(is_long, partial(Lock.of_keys, map(key_of, document_ids), Holder.SESSION))
         await self._database.locks.acquire(lock)
-        self.release(id)  # A call between nodes may be repeated.
         timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self.release, id)
         self._held[id] = _Hold(lock, 0, timer, takes_unique_value=False)
 

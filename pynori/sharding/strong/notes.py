@@ -16,10 +16,10 @@ from pynori_core.writer import SHARD_LOCKS, blocking_lock, changed_keys, lock_ha
 
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
-from pynori.documents.locks import ChangedKeys
 from pynori.errors import Corrupt, DatabaseClosed, Overloaded, PartLocked, ShardMoved, ShardUnavailable, with_our_errors
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
+from pynori.sharding.surveys import ChangedKeys
 from pynori.strong.host import SequenceEnded
 
 FORMAT_VERSION: Final = 1
