@@ -594,6 +594,7 @@ DATABASE_NAME_SIZE_MAX: Final = 128  # characters; the name is also the name of 
 DATABASES_MAX: Final = 10_000  # each shard counts as one
 CONVERSION_WRITE_WAIT_MS: Final = 60_000  # for which a write waits while its database changes its consistency
 STRONG_TIMEOUT_MS: Final = 10_000  # for which a request to a strong database waits for a majority
+STRONG_REQUEST_MS_MAX: Final = 30_000  # for the barrier of such a request, and for all steps of a short write
 STRONG_BACKLOG_SIZE_BYTES_MAX: Final = 1024 * MIB  # of the commits that a node keeps for all absent instances
 STRONG_CONTENT_KEPT_MS: Final = 600_000  # for which a strong database keeps a content that no attachment refers to
 DATABASE_SHARDS_MAX: Final = 1_024  # of one sharded database

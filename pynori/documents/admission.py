@@ -15,17 +15,19 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pynori_core.base import EngineError
-from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
+from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument, stays_within
 from pynori_core.writer import Dispatcher, DocumentWriter, Gate, first_patched_id
 
+from pynori import limits
 from pynori.documents.edits import EditDeclined
 from pynori.documents.fence import Holding, WriteFence
 from pynori.documents.locks import Lock, Locks
 from pynori.documents.other_shards import Neighbours
 from pynori.documents.precedence import Entry, PrecedenceQueue
+from pynori.documents.unique_rules import UniqueRule
 from pynori.documents.validation import Schemas
 from pynori.errors import (
     DatabaseClosed,
@@ -42,6 +44,7 @@ from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
 
 Result = TypeVar("Result")
+_ALL_BUCKETS: Final = b"\xff" * (1 << 17)  # Only a deletion by prefix does not stay within them.
 
 
 class AdmittingDatabase(Protocol):
@@ -52,6 +55,7 @@ class AdmittingDatabase(Protocol):
     locks: Locks
     precedence: PrecedenceQueue
     neighbours: Neighbours | None
+    unique_rules: tuple[UniqueRule, ...]
 
     def head(self, id: str) -> StoredDocument | None: ...
 
@@ -76,6 +80,9 @@ class WriteAdmission:
         self._waiting_batches: set[asyncio.Task[Any]] = set()  # Tasks of batches that await validation or a lock.
         self._is_closing = False
         self._gated_writes: deque[asyncio.Future[Any]] | None = None  # the latest ones, while the writer has a gate
+        self._last_long_write: asyncio.Future[Any] | None = None  # among those, of a batch that may take long
+        self._built_rules: tuple[UniqueRule, ...] = ()  # The next batch has to build any others.
+        self.on_gated_write: Callable[[], None] = lambda: None
         self._stall = ""  # see `abandon_writes`
 
     def begin_closing(self) -> None:
@@ -244,13 +251,11 @@ class WriteAdmission:
 
     def enqueue(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Give the writer a batch that has nothing to wait for. It checks the schemas unless `skips_validation`."""
-        future: asyncio.Future[list[CommandResult]] = self._new_future()
         queue = self._accepted_queue if is_accepted else self._own_queue
         try:
-            queue.submit(batch, future, self._dispatcher, False, skips_validation)
+            return self._hand_over(queue.submit, batch, False, skips_validation)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
@@ -263,17 +268,13 @@ class WriteAdmission:
         A shard raises its *fence* to hold back requests while it is being resharded.
         """
         self.check_writable()
-        future: asyncio.Future[list[CommandResult]] = self._new_future()
-        queue = self._accepted_queue if is_accepted else self._own_queue
         try:
-            if is_accepted:
-                with self._beyond_size_limit():
-                    queue.submit(batch, future, self._dispatcher, False, True, timestamp)
-            else:
-                queue.submit(batch, future, self._dispatcher, False, True, timestamp)
+            if not is_accepted:
+                return self._hand_over(self._own_queue.submit, batch, False, True, timestamp)
+            with self._beyond_size_limit():
+                return self._hand_over(self._accepted_queue.submit, batch, False, True, timestamp)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     def _is_held_back(self, batch: Batch, is_accepted: bool) -> bool:
         database = self._database
@@ -365,9 +366,7 @@ class WriteAdmission:
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))
         if self._schemas is not None and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit_single(batch))
-        future: asyncio.Future[CommandResult] = self._new_future()
-        self._own_queue.submit(batch, future, self._dispatcher, True)
-        return future
+        return self._hand_over(self._own_queue.submit, batch, True)
 
     async def _validate_and_submit_single(self, batch: Batch) -> CommandResult:
         return (await self._validate_and_submit(batch, False))[0]
@@ -377,10 +376,8 @@ class WriteAdmission:
         self._database.owner.check()
         if self._is_held_back(batch, True):
             return self._loop.create_task(_only(self._submit_held_back(batch, True)))
-        future: asyncio.Future[CommandResult] = self._new_future()
         with self._beyond_size_limit():
-            self._accepted_queue.submit(batch, future, self._dispatcher, True)
-        return future
+            return self._hand_over(self._accepted_queue.submit, batch, True)
 
     # ---- frames of other instances
 
@@ -402,13 +399,11 @@ class WriteAdmission:
         return await self._submit_frame_now(batch)
 
     def _submit_frame_now(self, batch: Batch) -> asyncio.Future[Applied]:
-        future: asyncio.Future[Applied] = self._new_future()
         try:
             with self._beyond_size_limit():
-                self._accepted_queue.submit_frame(batch, future, self._dispatcher)
+                return self._hand_over(self._accepted_queue.submit_frame, batch)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     # ---- the commits of a strong database (`pynori/strong/`)
 
@@ -427,16 +422,37 @@ class WriteAdmission:
         self._writer.remove_gate()
         self._gated_writes = None
 
-    def _new_future(self) -> asyncio.Future[Any]:
-        """Return the future for a batch that the writer is about to get."""
+    def _hand_over(self, submit: Callable[..., None], batch: Batch, *options: object) -> asyncio.Future[Any]:
+        """Give a batch to the writer or the fence, and return its future. That of a gated writer is watched."""
+        future = self._loop.create_future()
         if (writes := self._gated_writes) is None:
-            return self._loop.create_future()
+            submit(batch, future, self._dispatcher, *options)
+            return future
         if self._stall:
             raise Unavailable(f"nothing was written: {self._stall}")
+        is_long = batch.size_bytes > limits.MIB or not stays_within(batch, _ALL_BUCKETS)
+        submit(batch, future, self._dispatcher, *options)  # A batch that is refused here must not seem to wait.
         while writes and writes[0].done():
             writes.popleft()
-        writes.append(self._loop.create_future())
-        return writes[-1]
+        writes.append(future)
+        if is_long or self._database.unique_rules is not self._built_rules:
+            self._last_long_write = future
+            self._built_rules = self._database.unique_rules
+        self.on_gated_write()
+        return future
+
+    @property
+    def oldest_gated_write(self) -> asyncio.Future[Any] | None:
+        """The first batch that a gated writer has yet to finish. None also while batches wait at the fence instead."""
+        writes = self._gated_writes
+        while writes and writes[0].done():
+            writes.popleft()
+        return writes[0] if writes and self._own_queue is self._writer else None
+
+    @property
+    def has_long_write(self) -> bool:
+        """Whether a gated writer has a large batch, one that deletes by prefix, or unique rules to build."""
+        return self._last_long_write is not None and not self._last_long_write.done()
 
     def abandon_writes(self, reason: str) -> None:
         """Stop waiting for a gated writer that hangs, and give it no batches until this is called without a reason."""
@@ -465,9 +481,7 @@ class WriteAdmission:
     def submit_alone(self, batch: Batch, ticket: int, timestamp: int) -> asyncio.Future[list[CommandResult]]:
         """Submit a validated batch that becomes an offer of its own. It waits for no lock and no precedence."""
         self.check_writable()
-        future: asyncio.Future[list[CommandResult]] = self._new_future()
-        self._writer.submit_alone(batch, future, self._dispatcher, ticket, timestamp)
-        return future
+        return self._hand_over(self._writer.submit_alone, batch, ticket, timestamp)
 
     @with_our_errors
     def submit_agreed(self, batch: Batch, number: int, etag_floor: int, parent_id: int) -> asyncio.Future[Applied]:

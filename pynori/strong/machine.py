@@ -84,6 +84,8 @@ class SequenceMachine:
     def __init__(self) -> None:
         self.due: dict[int, int] = {}
         self.backlogs: dict[int, Head] = {}  # by group, the heads of the open replicas that keep commits
+        # By group, the least size that a voter has asked a backlog to shrink to. Whoever reads one removes it.
+        self.overflows: dict[int, int] = {}
         self.listeners: dict[tuple[int, int], Listener] = {}  # by group and epoch
         self.unsettled: set[tuple[int, int]] = set()  # the keys of the listeners that the next sweep visits
         self._awaiting_turn: list[tuple[int, int]] = []  # the keys that the present pass over all has yet to visit
@@ -93,6 +95,7 @@ class SequenceMachine:
         self._disk = disk
         self.backlogs.clear()
         self.unsettled.update(self.listeners)
+        self.overflows.clear()
 
     def _state_of(self, group: Group) -> _State:
         if group.state is None:
@@ -198,6 +201,9 @@ class SequenceMachine:
         positions = sorted(head.positions.values(), reverse=True)
         trimmed = min(positions[-1], head.last_number)
         if head.size_bytes > report.backlog_bytes_max:
+            self.overflows[group.shard] = min(
+                report.backlog_bytes_max, self.overflows.get(group.shard, head.size_bytes)
+            )
             # As many of the latest commits stay as fit, or an instance that is only slightly behind would need a copy.
             kept_count = (head.last_number - head.trimmed) * report.backlog_bytes_max // head.size_bytes
             trimmed = max(trimmed, min(positions[report.copies_min - 1], head.last_number - kept_count))

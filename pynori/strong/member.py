@@ -20,6 +20,7 @@ from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.strong.commits import encode_offer
+from pynori.strong.deadlines import Deadlines, late_before_write
 from pynori.strong.follower import Follower
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.messages import ClaimTurn, End, Entry, Head, Pending
@@ -68,7 +69,9 @@ class Member:
         self._loop = asyncio.get_running_loop()
         self._tasks = Tasks()
         self.turns = Turns(database.id)
-        self._stalls = StallWatch(self.follower, sequence.timeout_s, self._follow_pace)
+        self.deadlines = Deadlines()
+        self.backlog_refusal = ""  # why its log has no room for the commits of clients
+        self._stalls = StallWatch(self.follower, database.admission, sequence.timeout_s, self._follow_pace)
         self._tickets = count(1)
         self._terms: dict[int, _Terms] = {}  # by ticket
         self._deciding: asyncio.Task[None] | None = None  # the latest offer
@@ -76,6 +79,7 @@ class Member:
         self._confirmed_number: int | None = None  # the last number at some time since the present batches came
         self._announced_at_s = self._loop.time()
         self._gate = database.admission.open_gate()
+        database.admission.on_gated_write = self._stalls.start
         self._loop.add_reader(self._gate.fileno(), self._take_offer)
         sequence.listen(self)
         database.read_barrier = self.read_barrier
@@ -104,6 +108,10 @@ class Member:
     def read_barrier(self) -> asyncio.Future[None]:
         """Return a future that ends when readers see every commit that was agreed before this call."""
         return self.follower.read_barrier()
+
+    def request_barrier(self) -> asyncio.Future[None]:
+        """As `read_barrier`, with the deadline of a client's request."""
+        return self.deadlines.bound(self.follower.read_barrier(), late_before_write)
 
     async def claim_pause(self, claimant: str, duration_s: float) -> None:
         """Ask all members to hold back their commits for a READER or a BACKUP. Some may still come."""
@@ -238,6 +246,7 @@ class Member:
     def _take_offer(self) -> None:
         if (offer := self._gate.take()) is not None:
             self._deciding = self._tasks.start("decide an offer", self._decide(offer))
+            self._stalls.deciding = self._deciding
 
     async def _decide(self, offer: Offer) -> None:
         """Give exactly one verdict, also after a bug or a cancellation."""
@@ -297,6 +306,8 @@ class Member:
         terms = self._terms.get(offer.ticket) if offer.ticket else _Terms()
         if terms is None or terms.is_withdrawn():
             raise Unavailable("its caller has gone")
+        if self.backlog_refusal and not terms.record_index:  # The commands that end it change the record.
+            raise Unavailable(self.backlog_refusal)
         is_large = len(offer.frame) + len(offer.effects) > PART_SIZE_BYTES
         body = await gil.run(is_large, partial(encode_offer, offer, self._database.options.key))
         self._offered = Entry(commit_id, offer.parent_id, self._database.id, body, record_index=terms.record_index)

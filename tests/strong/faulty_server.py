@@ -66,11 +66,38 @@ def _hang_on_order(order):
     Member._append = append_and_hang
 
 
+class _HungQueue:
+    """Withholds batches from the writer, as if it hung before it could offer them."""
+
+    def __init__(self, writer, order):
+        self._writer = writer
+        self._order = order
+
+    def __getattr__(self, name):
+        return getattr(self._writer, name)
+
+    def submit(self, *arguments):
+        if self._order.exists():
+            asyncio.get_running_loop().call_later(0.05, self.submit, *arguments)
+        else:
+            self._writer.submit(*arguments)
+
+
+def _hang_before_offers(order):
+    initialize = WriteAdmission.__init__
+
+    def initialize_hung(admission, database, writer, dispatcher):
+        initialize(admission, database, _HungQueue(writer, order), dispatcher)
+
+    WriteAdmission.__init__ = initialize_hung
+
+
 def _serve():
     order = Path(sys.argv[sys.argv.index("--data-dir") + 1]).with_suffix
     _fail_on_order(Sequences, "call", order(".cut-off"), NoLeader("no leader"))
     _fail_on_order(StrongCopies, "_copy_from", order(".no-copy"), Unavailable("no copy"))
     _hang_on_order(order(".hung-disk"))
+    _hang_before_offers(order(".hung-writer"))
     runpy.run_module("pynori", run_name="__main__")
 
 

@@ -5,8 +5,12 @@ import os
 import pytest
 
 from pynori import limits
+from pynori.errors import Unavailable
+from pynori.server.strong import backlogs
 from pynori.server.strong.backlogs import budget_of
 from tests.cluster.cluster_of_nodes import run
+from tests.encrypted import KEY
+from tests.security.test_encrypted_server import MASTER
 from tests.strong.clusters import STRONG
 from tests.strong.test_maintenance import opened_on
 from tests.system.recovery.test_together import create, stored
@@ -87,3 +91,31 @@ def test_a_backlog_beside_a_witness_is_kept_until_a_copy_replaces_it(tmp_path, m
         assert a.state.records.voters("db").tags == ["A", "B", "C"]
 
     run(tmp_path, steps)
+
+
+def test_an_encrypted_backlog_stops_at_the_budget_of_a_witness_without_the_key(tmp_path, monkeypatch, certificates):
+    (master_key_path := tmp_path / "master.key").write_text(MASTER.text())
+    monkeypatch.setattr(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", 1_024 * limits.MIB)
+    monkeypatch.setattr(backlogs, "_BUDGET_BYTES_MIN", BUDGET_BYTES)
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await a.server.databases.keys.put("db", KEY)
+        await create(a, "AB", Settings=STRONG, Encrypted=True)
+        opened = await opened_on(a)
+        monkeypatch.setattr(opened.database, "size_bytes", lambda: BUDGET_BYTES)
+        look = next(service for service in c.server.services if isinstance(service, backlogs.Backlogs)).look
+        c.server.strong.register_budget(lambda spare_bytes: look(0))
+        await b.stop()
+        await rewrite(opened, 16)
+        await until(lambda: opened.strong.member.backlog_refusal)
+        with pytest.raises(Unavailable, match=r"nothing was written.*add-node db C"):
+            await rewrite(opened, 1)
+        assert any("takes no writes" in str(problem) for problem in a.server.problems())
+        assert not await a.server.databases.keys.is_on("C", "db")
+
+        await a.server.databases.add_instance("db", "C", None)
+        await until(lambda: stored(c, "large") and backlog_bytes(c) <= BUDGET_BYTES)
+        await rewrite(opened, 1)
+
+    run(tmp_path, steps, master_key_path=master_key_path, **certificates.settings)

@@ -98,3 +98,19 @@ def test_no_request_waits_for_a_leader_whose_disk_hangs(cluster, db):
             second.save(put("things/meanwhile", {}))
     assert "things/meanwhile" in documents_of(first)
     wait_until(lambda: leader() == "A")
+
+
+def test_a_leader_whose_writer_hangs_before_any_offer_gives_up_the_lead(cluster, db):
+    second = db.through(cluster.nodes[1])
+
+    def leader():
+        return db.server.ask("GET", "/admin/databases/consistency", name=db.name)["Leader"]
+
+    wait_until(lambda: second.save(put("things/", {}))[0]["@id"].endswith("-A"))
+    with fault(cluster.nodes[0], "hung-writer"):
+        response = second.send("POST", "/bulk_docs", {"Commands": [put("things/hung", {})]})
+        assert response.headers["Pynori-Error"] == "outcome_not_known"
+        assert "stopped leading" in response.json["Message"]
+        second.save(put("things/meanwhile", {}))
+        assert leader() != "A"
+    wait_until(lambda: db.through(cluster.nodes[0]).send("PUT", "/docs", {}, id="things/later").status == 201)

@@ -256,7 +256,7 @@ def test_a_read_that_a_decision_overtakes_has_the_documents_of_that_batch(tmp_pa
             writes.append(asyncio.ensure_future(write))
             await until(lambda: c.state.compare_exchange.get("db", "key"))
 
-        monkeypatch.setattr(member, "read_barrier", pass_barrier_before_decision)
+        monkeypatch.setattr(member, "request_barrier", pass_barrier_before_decision)
         result = await asyncio.to_thread(through(c).ask, "GET", path)
         has_responded.set()
         await asyncio.gather(*writes)

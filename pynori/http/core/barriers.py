@@ -47,7 +47,7 @@ def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], 
         return run_after(request, instance, run)
     recover = partial(_run_after_conversion, request, instance, run)
     try:
-        return Deferred(instance.member.read_barrier(), lambda _: run(), recover)
+        return Deferred(instance.member.request_barrier(), lambda _: run(), recover)
     except DatabaseClosed as error:
         return recover(error)
 
@@ -69,7 +69,7 @@ async def _run_after_cluster(request: Request, instance: StrongInstance, run: Ca
 async def run_after(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
     """Return the response of `run`, which is called after the member's barrier alone."""
     try:
-        await instance.member.read_barrier()
+        await instance.member.request_barrier()
     except PynoriError as error:
         return await _run_after_conversion(request, instance, run, error)
     return await settle(run())

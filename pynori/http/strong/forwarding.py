@@ -55,11 +55,10 @@ def find_target(request: Request, tag: str) -> Instance | None:
 
 
 def at_leader(
-    request: Request, instance: StrongInstance, run_here: Callable[[], Reply], may_repeat: bool = False
+    request: Request, instance: StrongInstance, leader: Instance | None, run_here: Callable[[], Reply], may_repeat: bool
 ) -> Reply:
     """Return the leader's response, or else that of `run_here`. With `may_repeat`, running twice does no harm."""
-    target = find_target(request, instance.leader_tag)
-    return run_here() if target is None else _forward(request, instance, target, run_here, may_repeat, is_short=True)
+    return run_here() if leader is None else _forward(request, instance, leader, run_here, may_repeat, is_short=True)
 
 
 def at_node(

@@ -15,7 +15,8 @@ from pynori.http.core.conditions import needs_version
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
-from pynori.http.strong.forwarding import at_leader, find_relay, relay
+from pynori.http.strong.deadlines import write_at_leader
+from pynori.http.strong.forwarding import find_relay, relay
 from pynori.server.parts.strong.instance import StrongInstance
 
 # These find parts of a transaction's commit, as `pynori.open` writes it. They only choose the node that runs it.
@@ -72,21 +73,20 @@ def write_here(request: Request, instance: StrongInstance, run: Handler) -> Repl
 
 def write(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Do the same on the leader."""
-    return at_leader(request, instance, partial(write_here, request, instance, run))
+    return write_at_leader(request, instance, write_here, run)
 
 
 def write_repeatably(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """As `write`, for a request that may run here too if the leader's response is lost."""
-    return at_leader(request, instance, partial(write_here, request, instance, run), may_repeat=True)
+    return write_at_leader(request, instance, write_here, run, may_repeat=True)
 
 
 def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Run a write that only the writer decides. A batch of another kind passes a barrier when it has been parsed."""
     record = request.server.state.records.shared(request.database_name)
-    if request.stream is not None or needs_version(request) or record.get("SchemaValidation"):
-        run_here = partial(write_here, request, instance, run)
-    else:
-        run_here = partial(run, request)
+    reads_first = request.stream is not None or needs_version(request) or record.get("SchemaValidation")
+    rule = write_here if reads_first else local
+    run_here = partial(rule, request, instance, run)
     if request.query_text and WAIT_FOR_INDEXES in request.query:  # The client will query this node's indexes.
         return run_here()
     if not request.body and STAGED_KEY in request.query:  # Only this node has the body.
@@ -97,7 +97,7 @@ def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
             return _commit_with_precedence(request, run_here, precedence[1].decode())
         if _SCAN_GUARD in request.body:
             return run_here()
-    return at_leader(request, instance, run_here)
+    return write_at_leader(request, instance, rule, run)
 
 
 async def _commit_with_precedence(request: Request, commit: partial[Reply], id: str) -> Answer:
@@ -115,7 +115,7 @@ async def _commit_with_precedence(request: Request, commit: partial[Reply], id: 
 def end_precedence(request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """End a precedence here and on the leader, since either may have given it."""
     response = run(request)
-    return at_leader(request, instance, lambda: response, may_repeat=True)
+    return write_at_leader(request, instance, local, lambda _: response, may_repeat=True)
 
 
 async def change(request: Request, instance: StrongInstance, run: Handler) -> Answer:

@@ -187,6 +187,10 @@ class DatabaseKeys:
                 raise response
         return check_values
 
+    async def is_on(self, tag: str, name: str) -> bool:
+        """Return whether a node has a key for a database. Raises InvalidArgument or Unavailable."""
+        return bool(await self._ask(tag, {"database": name}))
+
     async def admit(self, url: str) -> None:
         """Check a node that is about to join. Raises InvalidArgument if it needs a master key and has none."""
         if self._any_is_encrypted():

@@ -15,7 +15,6 @@ from pynori.server.parts.strong.instance import StrongInstance
 _LOOK_S: Final = 0.25  # between two looks at a node whose response is late
 _SILENCE_S: Final = 1.5  # after which a node that does not lead is taken to be frozen
 _DEPOSED_S: Final = 2.0  # for which a former leader may finish the writes that it has got
-_WRITE_TIMEOUTS: Final = 3  # A leader may wait for a transaction, a barrier and a majority, each with its own error.
 _STRANGER_SILENCE_S: Final = 4.0  # the same for a caller that is no member, and so does not know who leads
 
 
@@ -39,9 +38,8 @@ class Silences:
             _abandon(call)
 
     async def watch_leader(self, sent: Awaitable[Any], node: str, own: StrongInstance) -> Any:
-        """As `watch`, for a short write. It also ends with a deadline, and soon after the node has stopped leading."""
+        """As `watch`, for a short write. It also ends soon after the node has stopped leading."""
         call = asyncio.ensure_future(sent)
-        waited_s = 0.0
         deposed_s = 0.0
         watching = None
         try:
@@ -52,10 +50,7 @@ class Silences:
             while not watching.done():
                 if deposed_s >= _DEPOSED_S:
                     raise NoResponse("it has stopped leading")
-                if waited_s >= _WRITE_TIMEOUTS * limits.STRONG_TIMEOUT_MS / 1_000:
-                    raise NoResponse(f"it has had {waited_s:g} s")
                 await asyncio.wait([watching], timeout=_LOOK_S)
-                waited_s += _LOOK_S
                 deposed_s = 0.0 if own.leader_tag in (node, "") else deposed_s + _LOOK_S
             return watching.result()
         finally:
