@@ -3,6 +3,7 @@
 import pytest
 
 from tests.cluster import raft_mutants, swim_mutants
+from tests.drill import mutants as drill_mutants
 from tests.keyvalue import mutants as keyvalue_mutants
 from tests.planting import ROOT, Mutant
 from tests.robustness.simulation import mutants
@@ -15,6 +16,7 @@ TABLES = {
     "nodes": mutants.MUTANTS | mutants.GUARDS | mutants.SHARDING | mutants.STRONG | mutants.STRONG_SCENES,
     "keyvalue service": service_mutants.MUTANTS,
     "keyvalue raft": keyvalue_mutants.MUTANTS,
+    "drill": drill_mutants.MUTANTS,
     "coordinator": coordinator_mutants.MUTANTS,
 }
 

@@ -96,7 +96,7 @@ def command(
     except KeyboardInterrupt:
         shutil.rmtree(folder, ignore_errors=True)
         raise
-    _report(drill, outcome)
+    report(drill, outcome)
     _record(drill, outcome)
     if outcome.problems:
         end(
@@ -106,13 +106,16 @@ def command(
     say("the drill has passed")
 
 
-def _report(drill: Drill, outcome: Outcome) -> None:
+def report(drill: Drill, outcome: Outcome) -> None:
+    """Print a line for each check, and the measurements."""
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(outcome.faults.items()))
     show("", f"rounds: {outcome.rounds}; faults: {faults}")
     for key, count in outcome.checked.items():
         problems = outcome.problems.get(key, [])
         show(f"{'FAILED' if problems else 'ok' if count else 'unused':7}{key[0]:15}{key[1]} ({count:,} checked)")
         show(*(f"{'':7}{each[:900]}" for each in problems[:PROBLEMS_SHOWN_MAX]))
+    for (workload, client), count in sorted(outcome.commits.items()):
+        show(f"transactions of {workload} through {client}: {count:,}")
     show(*(f"longest pause of {kind}: {pause_s:.1f} s" for kind, pause_s in outcome.pauses_s.items()))
     for node, sizes in outcome.memory.items() if drill.checks_memory else ():
         some = (*sizes[: -1 : len(sizes) // 10 + 1], sizes[-1])

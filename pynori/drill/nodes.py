@@ -169,11 +169,16 @@ class Nodes:
         self.require("the nodes form a cluster", is_formed)
 
     def create(self, database: str, settings: dict[str, str] | None = None) -> None:
-        tags = [self.tag(node) for node in self.holders]
-        record = {"Topology": {"Members": tags}, "Settings": settings or {}}
+        record = {"Topology": self.placement(), "Settings": settings or {}}
         self.ask(1, "PUT", f"/admin/databases?name={database}", record)
         self.databases.append(database)
         self.require_open(self.holders)
+
+    def placement(self) -> dict[str, list[str]]:
+        """Return the topology of a new database on the holders. If no other node runs, it leaves all to the cluster."""
+        if len(self.processes) == len(self.holders):
+            return {}
+        return {"Members": [self.tag(node) for node in self.holders]}
 
     def tag(self, node: int) -> str:
         return str(self.ask(node, "GET", "/cluster/node-info")["NodeTag"])

@@ -9,8 +9,10 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
+from pynori.drill.callers import OWN_LIBRARIES, Libraries
 from pynori.drill.documents import Documents
 from pynori.drill.faults import Faults, plan
 from pynori.drill.keys import Keys
@@ -23,10 +25,6 @@ from pynori.drill.workload import Check, Round, Workload
 from pynori.errors import PynoriError
 from pynori.limits import MIB
 
-WORKLOADS: dict[str, Callable[[Nodes], Workload]] = {
-    "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "shards": Shards, "peaks": Peaks,
-    "strong": Strong,
-}  # fmt: skip
 QUIET_S = 2.0  # at both ends of a round, so that clients also meet a cluster without a fault
 MEMORY_ROUNDS_MIN = 9
 MEMORY_GROWTH_MAX, MEMORY_NOISE_BYTES = 1.25, 16 * MIB
@@ -37,6 +35,7 @@ class Outcome:
     rounds: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     checked: Counter[tuple[str, str]] = field(default_factory=Counter)  # by workload and claim
+    commits: Counter[tuple[str, str]] = field(default_factory=Counter)  # by workload and kind of client
     problems: dict[tuple[str, str], list[str]] = field(default_factory=dict)
     memory: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))  # bytes by node, after each round
     pauses_s: dict[str, float] = field(default_factory=dict)  # the longest of each kind
@@ -57,6 +56,7 @@ class Drill:
     workloads: Sequence[str]
     checks_memory: bool
     say: Callable[[str], None]
+    libraries: Libraries = field(default_factory=dict)  # that work beside `pynori.open` on strong databases
 
     def run(self, folder: Path) -> Outcome:
         """Run the drill in a folder. It ends after the first round with a problem, and no process outlives it."""
@@ -69,7 +69,7 @@ class Drill:
                 nodes.form()
                 with contextlib.ExitStack() as working:
                     workloads = {
-                        name: working.enter_context(contextlib.closing(WORKLOADS[name](nodes)))
+                        name: working.enter_context(contextlib.closing(self._workload(name, nodes)))
                         for name in self.workloads
                     }
                     until = time.monotonic() + self.seconds
@@ -85,6 +85,18 @@ class Drill:
             outcome.note("nodes", [Check("memory stays flat", len(outcome.memory), memory_growth(outcome.memory))])
         return outcome
 
+    def _workload(self, name: str, nodes: Nodes) -> Workload:
+        libraries = {**OWN_LIBRARIES, **self.libraries}
+        workloads: dict[str, Callable[[Nodes], Workload]] = {
+            "documents": Documents,
+            "subscriptions": Subscriptions,
+            "keys": Keys,
+            "peaks": Peaks,
+            "shards": partial(Shards, libraries=libraries),
+            "strong": partial(Strong, libraries=libraries),
+        }
+        return workloads[name](nodes)
+
     def _round(
         self, round: Round, nodes: Nodes, faults: Faults, workloads: dict[str, Workload], outcome: Outcome
     ) -> None:
@@ -95,14 +107,14 @@ class Drill:
         with ThreadPoolExecutor(len(clients)) as pool:
             running = [pool.submit(client) for client in clients]
             try:
-                time.sleep(QUIET_S)
+                _work_quietly(workloads.values())
                 for fault in plan(self.faults, nodes.members, random):
                     victims = " and ".join(map(str, fault.victims))
                     self.say(f"round {round.number}: {fault.kind}, node {victims}, {fault.seconds:.1f} s")
                     faults.strike(fault, round)
                     outcome.faults[fault.kind] += 1
                     time.sleep(random.uniform(0, 2))
-                time.sleep(QUIET_S)
+                _work_quietly(workloads.values())
             finally:
                 round.stop.set()
         for client in running:
@@ -113,6 +125,7 @@ class Drill:
         )
         for name, workload in workloads.items():
             outcome.note(name, workload.checks(round))
+            outcome.commits.update({(name, client): count for client, count in workload.commit_counts().items()})
         for node in nodes.members:
             outcome.memory[node].append(nodes.memory_bytes(node))
         if outcome.problems:
@@ -120,6 +133,12 @@ class Drill:
         for workload in workloads.values():
             for kind, pause_s in workload.measure_pauses(self.faults):
                 outcome.pauses_s[kind] = max(pause_s, outcome.pauses_s.get(kind, 0.0))
+
+
+def _work_quietly(workloads: Iterable[Workload]) -> None:
+    time.sleep(QUIET_S)
+    for workload in workloads:
+        workload.wait_for_progress()
 
 
 def memory_growth(memory: dict[int, list[int]]) -> list[str]:

@@ -1,8 +1,8 @@
 """A drill's clients that make transfers between the shards of a database, while an operator reshards it.
 
-Each round has a database of its own, which begins unsharded. A transfer is one batch that changes a counter of two
-accounts, and puts a *record* into the shard of each. Further clients run the acts of `strong_clients.py`, whose
-loads, queries and sums across the shards must be strictly serializable.
+Each round has a database of its own, which begins with three shards or, in every second round, unsharded. A transfer
+is one batch that changes a counter of two accounts, and puts a *record* into the shard of each. Further clients are
+those of `callers.py`, whose loads, queries, counts and sums across the shards must be strictly serializable.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -18,15 +18,12 @@ from random import Random
 from typing import Any
 
 from pynori.client.http import RequestFailed
-from pynori.drill.append_history import Outcome
+from pynori.drill.callers import Callers, Libraries
 from pynori.drill.nodes import FAILURES, Nodes
-from pynori.drill.strong import perform
-from pynori.drill.strong_clients import StrongClients
 from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
 
 CLIENTS = 3
 ACCOUNTS = tuple(f"wallets/{number}" for number in range(16))
-REPLICATION_FACTOR = 3
 SHARDS_MAX = 5
 CANCELLED_SHARE = 0.2
 REFUSALS = (410, 503)  # after these, clients send a batch again
@@ -50,30 +47,32 @@ class _Transfer:
 
 
 class Shards(Workload):
-    def __init__(self, nodes: Nodes) -> None:
+    _callers: Callers  # of the present round
+
+    def __init__(self, nodes: Nodes, libraries: Libraries) -> None:
         super().__init__(nodes)
+        self._libraries = libraries
         self._database = ""
-        self._clients = StrongClients("", time.monotonic)
         self._transfers: list[_Transfer] = []
         self._switches: set[int] = set()  # the ids of the reshardings that were seen to be completed
 
     def clients(self, round: Round) -> list[Callable[[], None]]:
-        self._replace_database(f"sharded{round.number}")
+        self._replace_database(f"sharded{round.number}", is_sharded=round.number % 2 == 1)
         self._transfers = []
         self._switches = set()
-        self._clients = StrongClients(str(round.number), time.monotonic)
-        clients = (
-            partial(client, round, number) for client in (self._transfer, self._act) for number in range(CLIENTS)
-        )
-        return [partial(self._operate, round), *clients]
+        # The writers of shards enforce no unique rule.
+        self._callers = Callers(self.nodes, self.nodes.members, self._database, round, omitted=("register",))
+        transfers = (partial(self._transfer, round, number) for number in range(CLIENTS))
+        return [partial(self._operate, round), *transfers, *self._callers.threads(self._libraries)]
 
-    def _replace_database(self, name: str) -> None:
+    def _replace_database(self, name: str, is_sharded: bool) -> None:
         nodes = self.nodes
         if self._database:
             nodes.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": [self._database], "HardDelete": True})
         self._database = name
-        tags = [nodes.tag(node) for node in nodes.holders[:REPLICATION_FACTOR]]
-        nodes.ask(1, "PUT", f"/admin/databases?name={name}", {"Topology": {"Members": tags}})
+        placement = nodes.placement()
+        record = {"Sharding": {"Shards": dict.fromkeys("012", placement)}} if is_sharded else {"Topology": placement}
+        nodes.ask(1, "PUT", f"/admin/databases?name={name}", record)
         self._ask(1, "POST", "/bulk_docs", {"Commands": [*map(_put, ACCOUNTS)]})
 
     def _ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = 20.0) -> Any:
@@ -95,15 +94,6 @@ class Shards(Workload):
                 transfer.status = 201
             except FAILURES as failure:
                 transfer.status = failure.status if isinstance(failure, RequestFailed) else 0
-
-    def _act(self, round: Round, client: int) -> None:
-        random = round.random_for(f"shards/acts/{client}")
-        acts = [act for name, act in self._clients.acts.items() if name != "register"]  # It needs a unique rule.
-        while not round.stop.wait(random.random() * 0.1):
-            perform(self.nodes, self._database, random.choice(acts)(random), partial(random.choice, self.nodes.members))
-
-    def _read_everything(self) -> list[str]:
-        return perform(self.nodes, self._database, self._clients.read_everything(), lambda: 1)
 
     def _operate(self, round: Round) -> None:
         random = round.random_for("shards/operator")
@@ -143,16 +133,19 @@ class Shards(Workload):
         unfinished = self.nodes.settle(self._unfinished)
         yield Check("reshardings end, and old shards are deleted", len(self._switches), unfinished)
         yield Check("no account stays locked", len(ACCOUNTS), self.nodes.settle(self._write_to_all_accounts))
-        yield Check("all shards serve", 1, self.nodes.settle(self._read_everything))
-        read_count = sum(read.kind == "query" and read.outcome is Outcome.COMMITTED for read in self._clients.history)
-        claim = "loads, queries and sums across shards are strictly serializable"
-        yield Check(claim, read_count, self._clients.problems())
+        yield from self._callers.checks()
         transfers = self._transfers
         acknowledged = [transfer for transfer in transfers if transfer.status == 201]
         broken = self.nodes.settle(partial(self._broken, transfers))
         yield Check("no transfer is lost or stored in part", len(acknowledged), broken)
         wrong = self.nodes.settle(self._wrong_balances)
         yield Check("the balances follow from the transfers, so their sum stays", len(ACCOUNTS), wrong)
+
+    def wait_for_progress(self) -> None:
+        self._callers.wait_for_progress()
+
+    def commit_counts(self) -> Mapping[str, int]:
+        return self._callers.commit_counts()
 
     def _unfinished(self) -> list[str]:
         shards = self._status(1)["Shards"]

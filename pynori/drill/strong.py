@@ -1,6 +1,6 @@
 """A drill's clients of a strong database, whose common history must be strictly serializable.
 
-Some send each request to another node, and some use `pynori.open` with its failover and its cache. A second database is
+The database is created without any setting, and its clients are those of `callers.py`. A second database is
 converted back and forth under writes. After each round, the leader is killed and frozen to time the pause of writes.
 """
 
@@ -10,47 +10,43 @@ import contextlib
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import count, pairwise
-from random import Random
 from typing import Any
 
 import pynori
-from pynori.client.http import RequestFailed, ServerNotReachable
 from pynori.cluster.model import strong
-from pynori.drill.append_history import Outcome, Transaction
+from pynori.drill.callers import PAUSE_S_MAX, Callers, Libraries
 from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
-from pynori.drill.strong_clients import UNIQUE_RULE, Act, Request, Response, StrongClients, apply_transfer
+from pynori.drill.strong_clients import UNIQUE_RULE
 from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
 from pynori.errors import PynoriError
 
 DATABASE = "strong"
 CONVERTED = "converted"
-HTTP_CLIENTS = 4
-API_CLIENTS = 2
-PAUSE_S_MAX = 0.08  # between two acts of a client
 LOAD_IDS_MAX = 1_000
 
 
 class Strong(Workload):
-    def __init__(self, nodes: Nodes) -> None:
+    _callers: Callers  # of the present round
+
+    def __init__(self, nodes: Nodes, libraries: Libraries) -> None:
         super().__init__(nodes)
+        self._libraries = libraries
         nodes.create(DATABASE)
         nodes.create(CONVERTED, MULTI_MASTER)
         nodes.ask(1, "PUT", f"/databases/{DATABASE}/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
-        self._clients = StrongClients("", time.monotonic)
         self._notes: list[Observation] = []  # the acknowledged writes to the converted database
         self._conversion_count = 0
 
     def clients(self, round: Round) -> list[Callable[[], None]]:
-        self._clients = StrongClients(str(round.number), time.monotonic)
+        self._callers = Callers(self.nodes, self.nodes.holders, DATABASE, round)
         self._notes = []
         self._conversion_count = 0
         return [
-            *(partial(self._use_http, round, number) for number in range(HTTP_CLIENTS)),
-            *(partial(self._use_api, round, number, self._open()) for number in range(API_CLIENTS)),
+            *self._callers.threads(self._libraries),
             partial(self._store_notes, round),
             partial(self._convert, round),
         ]
@@ -62,40 +58,6 @@ class Strong(Workload):
         return self.nodes.ask(node, "GET", f"/admin/databases/consistency?name={database}", None, TIMEOUT_S)
 
     # ---- the clients
-
-    def _use_http(self, round: Round, client: int) -> None:
-        random = round.random_for(f"strong/http/{client}")
-        acts = list(self._clients.acts.values())
-        while not round.stop.wait(random.random() * PAUSE_S_MAX):
-            perform(self.nodes, DATABASE, random.choice(acts)(random), partial(random.choice, self.nodes.holders))
-
-    def _use_api(self, round: Round, client: int, database: pynori.Database) -> None:
-        random = round.random_for(f"strong/api/{client}")
-        with database:
-            while not round.stop.wait(random.random() * PAUSE_S_MAX):
-                with contextlib.suppress(PynoriError):
-                    self._transact(database, random)
-
-    def _transact(self, database: pynori.Database, random: Random) -> None:
-        """Make a transfer that also depends on a third account, which it only reads."""
-        *ids, watched_id = random.sample(self._clients.accounts(), 3)
-        attempts: list[Transaction] = []
-
-        def attempt(session: pynori.Session) -> None:
-            if attempts:
-                self._clients.end(attempts[-1], Outcome.FAILED)
-            transfer = self._clients.begin("transaction")
-            attempts.append(transfer)
-            accounts: dict[str, Any] = {id: session.get("Accounts", id) for id in (*ids, watched_id)}
-            if None in accounts.values():  # The other clients create them.
-                return
-            watched = accounts.pop(watched_id)
-            for id, changed in apply_transfer(transfer, accounts).items():
-                accounts[id].update(changed)
-            transfer.reads[watched_id] = tuple(watched["Log"])
-
-        database.transaction(attempt)
-        self._clients.end(attempts[-1], Outcome.COMMITTED)
 
     def _store_notes(self, round: Round) -> None:
         random = round.random_for("strong/notes")
@@ -122,18 +84,16 @@ class Strong(Workload):
 
     def checks(self, round: Round) -> Iterator[Check]:
         nodes = self.nodes
-        for node in nodes.holders:
-            yield Check("every member serves all documents", 1, nodes.settle(partial(self._read_everything, node)))
-        history = self._clients.history
-        commit_count = sum(bool(write.appends) and write.outcome is Outcome.COMMITTED for write in history)
-        claim = "transfers, claims and unique values are strictly serializable"
-        yield Check(claim, commit_count, self._clients.problems())
+        yield from self._callers.checks()
         yield Check("conversions end", self._conversion_count, nodes.settle(self._unfinished_conversion))
         ids = [note.id for note in self._notes if not round.is_forgotten(note)]
         yield Check("conversions lose no write", len(ids), nodes.settle(partial(self._missing_notes, ids)))
 
-    def _read_everything(self, node: int) -> list[str]:
-        return perform(self.nodes, DATABASE, self._clients.read_everything(), lambda: node)
+    def wait_for_progress(self) -> None:
+        self._callers.wait_for_progress()
+
+    def commit_counts(self) -> Mapping[str, int]:
+        return self._callers.commit_counts()
 
     def _unfinished_conversion(self) -> list[str]:
         status = self._status(CONVERTED)
@@ -206,29 +166,6 @@ class Strong(Workload):
             self.nodes.signal([node], signal.SIGSTOP)
             yield
             self.nodes.signal([node], signal.SIGCONT)
-
-
-def _send(nodes: Nodes, database: str, node: int, request: Request) -> Response:
-    try:
-        body = nodes.ask(node, request.method, f"/databases/{database}{request.path}", request.body, TIMEOUT_S)
-    except RequestFailed as failure:
-        return Response(failure.status, failure.body)
-    except ServerNotReachable:
-        return Response(0)
-    return Response(200, body)
-
-
-def perform(nodes: Nodes, database: str, act: Act, choose_node: Callable[[], int]) -> list[str]:
-    """Run an act, and describe its requests that have failed."""
-    failures = []
-    with contextlib.suppress(StopIteration):
-        request = next(act)
-        while True:
-            response = _send(nodes, database, choose_node(), request)
-            if response.status not in (200, 404):
-                failures.append(f"{request.method} {request.path[:100]} gets {response}")
-            request = act.send(response)
-    return failures
 
 
 def _write_until(stop: threading.Event, write: Callable[[], object], times: list[float]) -> None:

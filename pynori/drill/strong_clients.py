@@ -1,7 +1,8 @@
 """The clients of a strong database, for drills and for the simulation: transfers, queries, claims and unique values.
 
 All of them are transactions on lists (`append_history`). An account lists the transfers that have changed it. A claim
-of a job, or a registration of an address, finds its list empty and appends to it.
+of a job, or a registration of an address, finds its list empty and appends to it. Sums and counts show no lists. The
+balances must add up to zero, and `count_history` checks the counts of documents that are inserted in pairs.
 
 An *act* is a generator that yields requests and is sent their responses, so its caller chooses the nodes and the I/O.
 """
@@ -16,6 +17,7 @@ from typing import Any, NamedTuple
 
 from pynori.documents.unique_rules import UniqueRule
 from pynori.drill.append_history import Numbers, Outcome, Transaction, anomalies
+from pynori.drill.count_history import Count, wrong_counts
 
 UNIQUE_RULE = UniqueRule("Users", (("Address",),))
 _ACCOUNT_COUNT = 4
@@ -34,6 +36,9 @@ _QUERIES = ("from Accounts where startsWith(id(), $prefix)", "")  # The empty on
 _SUMS = ("from Accounts select sum(Balance) as Total",)
 _INDEXED_QUERY = "from Accounts where startsWith(id(), $prefix) and exists(Balance) order by Balance as long"
 _INDEXED_SUM = "from Accounts group by Bank select sum(Balance) as Total"
+# Each has the number of documents in `Total`, or else in `TotalResults`. The empty one stands for the statistics.
+_COUNTS = ("from {} limit 0", "from {} select count() as Total", "from {} select sum(Weight) as Total", "")
+_INDEXED_COUNTS = ("from {} where Weight > 0 limit 0", "from {} group by Side select count() as Total")
 
 Document = dict[str, Any]
 
@@ -61,6 +66,8 @@ class StrongClients:
             "audit": self._audit,
             "query": self._query,
             "sum": self._sum,
+            "pair": self._pair,
+            "count": self._count,
             "put transfer": self._put_transfer,
             "patch transfer": self._patch_transfer,
             "cluster transfer": self._cluster_transfer,
@@ -68,7 +75,11 @@ class StrongClients:
             "register": self._register,
         }
         self._queries = (*_QUERIES, _INDEXED_QUERY) if uses_indexes else _QUERIES
-        self._sums = (*_SUMS, _INDEXED_SUM) if uses_indexes else _SUMS
+        self.sums = (*_SUMS, _INDEXED_SUM) if uses_indexes else _SUMS
+        self.pair_collection = _collection_of(f"pairs{name}")
+        self._count_queries = (*_COUNTS, *_INDEXED_COUNTS) if uses_indexes else _COUNTS
+        self._counts: list[Count] = []
+        self._balance_sums: list[tuple[str, float, int]] = []  # the request, its end and its result
         self._name = name
         self._now = now
         self._numbers = count(1)
@@ -77,7 +88,31 @@ class StrongClients:
 
     def problems(self) -> list[str]:
         """Describe what one server would not have done."""
+        return self.order_problems() + self.total_problems()
+
+    def order_problems(self) -> list[str]:
         return anomalies(self.history) + self._problems
+
+    def total_problems(self) -> list[str]:
+        """Describe the wrong sums and counts."""
+        problems = [
+            f"half a batch: '{way}' adds up to {total} at {end:.3f}" for way, end, total in self._balance_sums if total
+        ]
+        pairs = [transaction for transaction in self.history if transaction.kind == "pair"]
+        return [*problems, *wrong_counts(pairs, self._counts)]
+
+    @property
+    def total_count(self) -> int:
+        """The number of sums and counts that have had a result."""
+        return len(self._balance_sums) + len(self._counts)
+
+    def note_sum(self, way: str, groups: Iterable[Document]) -> None:
+        """Note the result of one of the queries in `sums`."""
+        self._balance_sums.append((way, self._now(), _total(groups)))
+
+    def note_count(self, way: str, begin: float, value: int) -> None:
+        """Note how many documents a request has found in `pair_collection`."""
+        self._counts.append(Count(way, begin, self._now(), value))
 
     def begin(self, kind: str) -> Transaction:
         transaction = Transaction(next(self._numbers), self._now(), kind=kind)
@@ -150,12 +185,10 @@ class StrongClients:
         self.end(read, Outcome.COMMITTED)
 
     def _sum(self, random: Random) -> Act:
-        text = random.choice(self._sums)
+        text = random.choice(self.sums)
         response = yield _query_request(text, "")
-        if response.status != HTTPStatus.OK or response.body["IsStale"]:
-            return
-        if total := sum(group["Total"] or 0 for group in response.body["Results"]):
-            self._problems.append(f"'{text}' adds up to {total} at {self._now():.3f}")
+        if response.status == HTTPStatus.OK and not response.body["IsStale"]:
+            self.note_sum(text, response.body["Results"])
 
     def _put_transfer(self, random: Random) -> Act:
         accounts = yield from self._load(random.sample(self.accounts(), 2))
@@ -191,6 +224,26 @@ class StrongClients:
         changed = {"Object": [*numbers, transfer.number]}
         exchange = {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": changed}
         yield from self._commit(transfer, [*puts, exchange], "ClusterWide")
+
+    # ---- pairs
+
+    def _pair(self, random: Random) -> Act:
+        pair = self.begin("pair")
+        ids = {side: f"pairs{self._name}/{pair.number}-{side}" for side in ("left", "right")}
+        yield from self._commit(pair, [put_command(id, {"Side": side, "Weight": 1}) for side, id in ids.items()])
+
+    def _count(self, random: Random) -> Act:
+        text = random.choice(self._count_queries).format(self.pair_collection)
+        begin = self._now()
+        response = yield _query_request(text, "") if text else Request("GET", "/collections/stats")
+        if response.status != HTTPStatus.OK or response.body.get("IsStale"):
+            return
+        if not text:
+            self.note_count("statistics", begin, response.body["Collections"].get(self.pair_collection, 0))
+        elif "as Total" in text:
+            self.note_count(text, begin, _total(response.body["Results"]))
+        else:
+            self.note_count(text, begin, response.body["TotalResults"])
 
     # ---- what only one client may get
 
@@ -248,6 +301,10 @@ def _query_request(text: str, prefix: str) -> Request:
     return Request(
         "POST", "/queries", {"Query": text, "QueryParameters": {"prefix": prefix}, "WaitForNonStaleResults": True}
     )
+
+
+def _total(groups: Iterable[Document]) -> int:
+    return sum(group["Total"] or 0 for group in groups)
 
 
 def _collection_of(id: str) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, NamedTuple
@@ -68,6 +68,13 @@ class Workload(ABC):
     @abstractmethod
     def checks(self, round: Round) -> Iterator[Check]:
         """Check the round's observations. This is called when the clients have ended and all nodes are healthy."""
+
+    def wait_for_progress(self) -> None:  # noqa: B027
+        """Return when the running clients have got some work done, also on a busy machine. Raises: OperationFailed."""
+
+    def commit_counts(self) -> Mapping[str, int]:
+        """Return how many of the round's checked transactions each kind of client has made, if there are several."""
+        return {}
 
     def measure_pauses(self, faults: Sequence[str]) -> Iterator[tuple[str, float]]:
         """Inject some of these faults into a healthy cluster, and yield what has paused and for how many seconds."""

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+from itertools import chain, product
 from pathlib import Path
 
 from pynori.cli.drill import FAULTS
@@ -13,6 +14,8 @@ from pynori.drill.faults import Faults, plan
 from pynori.drill.run import Drill, memory_growth
 from pynori.drill.workload import Round
 from pynori.limits import MIB
+from tests.drill.official_clients import WORKLOADS, official_libraries
+from tests.system.official.node import needs_node, node_modules  # noqa: F401  (a fixture)
 from tests.system.scenarios.scenario import ROOT
 
 
@@ -47,26 +50,34 @@ def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -
     assert {"documents", "keys"} <= {workload for workload, _ in outcome.problems}, outcome.problems
 
 
-PLANT = """
-from tests.planting import plant
-from tests.system.keyvalue.mutants import MUTANTS
-plant(MUTANTS["the last waiter gets the lock"])
-"""
+def plant_in_servers(folder: Path, monkeypatch, table: str, name: str) -> None:
+    """Have each server plant a bug as its interpreter starts. A drill ends with the first round that shows it."""
+    lines = ("from tests.planting import plant", f"from {table} import MUTANTS", f"plant(MUTANTS[{name!r}])")
+    (folder / "sitecustomize.py").write_text("\n".join(lines))
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (folder, ROOT, ROOT / "ext"))))
 
 
 def test_an_unfair_lock_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
-    """The bug is planted in the server as its interpreter starts. The drill ends with the first round that shows it."""
-    (tmp_path / "sitecustomize.py").write_text(PLANT)
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (tmp_path, ROOT, ROOT / "ext"))))
+    plant_in_servers(tmp_path, monkeypatch, "tests.system.keyvalue.mutants", "the last waiter gets the lock")
     outcome = Drill(1, 120, 1, [], ["keys"], False, print).run(tmp_path)
     assert outcome.problems and all("lock" in claim for _, claim in outcome.problems), outcome.problems
 
 
-def test_a_strong_database_passes_and_its_failover_is_measured(tmp_path: Path) -> None:
-    outcome = Drill(1, 0, 3, ["kill"], ["strong"], False, print).run(tmp_path)
+@needs_node
+def test_all_clients_pass_on_the_same_keys_with_and_without_shards(tmp_path: Path, node_modules) -> None:  # noqa: F811
+    libraries = official_libraries(node_modules)
+    outcome = Drill(1, 0, 3, ["kill", "freeze", "partition"], WORKLOADS, False, print, libraries).run(tmp_path)
     assert not outcome.problems
-    assert outcome.checked["strong", "transfers, claims and unique values are strictly serializable"]
-    assert len(outcome.pauses_s) == 2
+    assert set(outcome.commits) == set(product(WORKLOADS, ("HTTP", "pynori.open", *libraries)))
+    assert len(outcome.pauses_s) == 4
+
+
+def test_a_read_of_half_a_batch_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
+    plant_in_servers(tmp_path, monkeypatch, "tests.drill.mutants", "shards are read without a cut")
+    outcome = Drill(1, 120, 1, [], ["shards"], False, print).run(tmp_path)
+    assert outcome.problems, "the drill has passed"
+    for problem in chain.from_iterable(outcome.problems.values()):
+        assert problem.startswith(("half a batch", "stale count", "cycle", "lost write")), problem
 
 
 def test_a_seed_decides_the_faults() -> None:

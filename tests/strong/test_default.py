@@ -1,29 +1,18 @@
 """A database that names no consistency has no log while it has one copy, and is strong from its second copy on."""
 
 import asyncio
-import contextlib
-import time
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from random import Random
 
 import pytest
 from click.testing import CliRunner
-from ravendb import DocumentStore
-from ravendb.exceptions.raven_exceptions import ConcurrencyException
 
 import pynori
 from pynori.cli.main import Verbs
 from pynori.cluster.model import strong
 from pynori.cluster.model.records import instances
-from pynori.drill.append_history import Outcome
-from pynori.drill.strong_clients import UNIQUE_RULE, Response, StrongClients, apply_transfer
-from pynori.errors import ConcurrencyError
 from tests.cluster import cluster_of_nodes
 from tests.sharding.databases import EVENTUAL, Db, put, running_cluster
 from tests.waiting import until, wait_until
-
-ROUNDS = 40  # of each client in the history
 
 
 def run(*words):
@@ -199,55 +188,3 @@ def test_replicas_that_never_chose_follow_the_server_and_their_conflicts_lose_no
         databases[0].save(put("things/1", {"n": 2}))
 
     cluster_of_nodes.run(tmp_path, steps, consistency=server_mode)
-
-
-def test_the_checker_passes_with_three_kinds_of_clients_on_the_same_keys(cluster, unmade):
-    unmade.server.ask("PUT", "/admin/databases", {}, name=unmade.name)
-    unmade.ask("PUT", "/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
-    clients = StrongClients("", time.monotonic)
-    copies = [unmade.through(node) for node in cluster.nodes]
-
-    def use_http(random):
-        for _ in range(ROUNDS):
-            act = random.choice(list(clients.acts.values()))(random)
-            with contextlib.suppress(StopIteration):
-                request = next(act)
-                while True:
-                    reply = random.choice(copies).send(*request)
-                    request = act.send(Response(reply.status, reply.json))
-
-    def transfer(kind, random, load, save, refusal):
-        transaction = clients.begin(kind)
-        accounts = {id: load(id) for id in random.sample(clients.accounts(), 2)}
-        if None in accounts.values():  # The clients of HTTP create them.
-            return clients.end(transaction, Outcome.FAILED)
-        for id, changed in apply_transfer(transaction, accounts).items():
-            accounts[id].update(changed)
-        try:
-            save()
-        except refusal:
-            return clients.end(transaction, Outcome.FAILED)
-        return clients.end(transaction, Outcome.COMMITTED)
-
-    def use_pynori(random):
-        with pynori.open(f"{random.choice(copies).url}/{unmade.name}") as database:
-            for _ in range(ROUNDS):
-                session = database.session()
-                transfer("pynori", random, partial(session.get, "Accounts"), session.save, ConcurrencyError)
-
-    def use_ravendb(random):
-        with DocumentStore([copy.url for copy in copies], unmade.name) as store:
-            store.conventions.use_optimistic_concurrency = True
-            store.initialize()
-            for _ in range(ROUNDS):
-                with store.open_session() as session:
-                    load = partial(session.load, object_type=dict)
-                    transfer("ravendb", random, load, session.save_changes, ConcurrencyException)
-
-    with ThreadPoolExecutor(6) as pool:
-        uses = 2 * [use_http, use_pynori, use_ravendb]
-        for work in [pool.submit(use, Random(seed)) for seed, use in enumerate(uses)]:
-            work.result()
-    assert clients.problems() == []
-    committed = {done.kind for done in clients.history if done.outcome is Outcome.COMMITTED}
-    assert committed >= {"pynori", "ravendb", "put transfer", "patch transfer"}
