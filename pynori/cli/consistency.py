@@ -68,7 +68,7 @@ def _wait_for(client: HttpClient, path: str, mode: str, timeout_s: int | None) -
     last_reason = None
     while True:
         status: Status = client.get_json(path)
-        if status["Wanted"] != mode:
+        if (status["Wanted"] == EVENTUAL) != (mode == EVENTUAL):
             end(exit_codes.FAILED, "the conversion was cancelled")
         if not status["IsConverting"] and not (mode == STRONG and _is_being_copied(status)):
             return status
@@ -103,6 +103,8 @@ def _describe(status: Status) -> list[str]:
 
 
 def _describe_members(status: Status) -> list[str]:
+    if status["Voters"] is None:
+        return [f"on {names_of(member['NodeTag'] for member in status['Members'])}, without a log"]
     lines = []
     if not status["HasMajority"]:
         lines.append("it has no majority, and refuses requests")

@@ -166,8 +166,8 @@ def test_a_write_that_the_deletion_overtakes_is_not_called_committed(tmp_path):
         Db(url, "db").save(put_command("users/2", {}), TransactionMode="ClusterWide")
 
     async def steps(cluster):
-        node = await cluster.add()
-        await node.server.databases.create({"DatabaseName": "db", "Settings": {strong.SETTING: strong.STRONG}}, 1)
+        node, _ = await cluster.of(2)
+        await node.server.databases.create({"DatabaseName": "db", "Settings": {strong.SETTING: strong.STRONG}}, 2)
         await node.state.records.update("db", lambda record: record.update(Settings=EVENTUAL))
         await until(lambda: node.server.databases.find("db").strong is None)
         propose_on = node.state.transactions.propose_on

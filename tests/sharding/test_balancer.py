@@ -61,6 +61,19 @@ def test_a_slow_move_can_be_cancelled(crowded):
     assert [shard["Members"] + shard["Promotables"] for shard in serving(db)] == [["A"]] * 3
 
 
+def test_a_move_that_waits_for_the_log_of_its_shard_can_be_cancelled(own_cluster):
+    db = own_cluster.create(3)
+    switch = {"DatabaseNames": [db.name]}
+    db.server.ask("POST", "/admin/databases/disable", switch)
+    db.server.ask("POST", "/admin/cluster/spread", without="C")
+    wait_until(lambda: any(shard["Moves"] for shard in serving(db)))
+    assert not any(shard["Promotables"] for shard in serving(db))
+    db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
+    db.server.ask("POST", "/admin/databases/enable", switch)
+    wait_until(lambda: not db.server.ask("GET", "/admin/databases/consistency", name=db.name)["IsConverting"])
+    assert [(shard["Members"], shard["Moves"]) for shard in serving(db)] == [([tag], {}) for tag in "ABC"]
+
+
 def test_a_wrong_setting_is_refused(db):
     with pytest.raises(Refused, match="whole number of megabytes"):
         db.ask("PUT", "/admin/configuration/settings", {"Sharding.MaxShardSizeInMb": "1 GB"})

@@ -13,7 +13,7 @@ def record_of(database):
 
 
 def test_the_setting_is_case_insensitive(cluster):
-    with cluster.database(Settings={SETTING.lower(): "STRONG"}) as database:
+    with cluster.database(Topology={"Members": ["A", "B"]}, Settings={SETTING.lower(): "STRONG"}) as database:
         assert record_of(database)["Settings"] == STRONG
         assert "StrongSequence" in record_of(database)
 
@@ -26,7 +26,7 @@ def test_another_value_is_refused(cluster, settings):
 
 def test_the_setting_of_the_server_is_the_default_of_new_databases(tmp_path):
     with running_cluster(tmp_path, 1, "--consistency", "eventual") as cluster:
-        assert "StrongSequence" in record_of(cluster.create(Settings={SETTING: "strong"}))
+        assert record_of(cluster.create(Settings={SETTING: "strong"}))["Settings"] == STRONG
         assert record_of(cluster.create())["Settings"] == {SETTING: "Eventual"}
         assert record_of(cluster.create(2))["Settings"] == {}
 

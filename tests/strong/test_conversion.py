@@ -82,7 +82,7 @@ def test_a_database_over_kept_files_becomes_strong_with_their_documents(cluster,
         database.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [database.name]})
         record = {"DatabaseName": database.name, "Settings": STRONG, "Topology": {"Members": cluster.tags[:factor]}}
         database.server.ask("PUT", "/admin/databases", record)
-        wait_for_mode(database, "Strong")
+        wait_for_mode(database, "Strong" if factor > 1 else "Single")
         assert database.through(cluster.nodes[factor - 1]).load("things/1")
 
 

@@ -70,7 +70,7 @@ def test_a_repair_and_a_drain_under_load_fail_no_write(cluster, db):
 
 
 def test_a_compacted_instance_continues_its_sequence(cluster):
-    with strong_database(cluster, 1) as database:
+    with strong_database(cluster, 2) as database:
         database.save(put("things/1", {}))
         order = {"DatabaseName": database.name, "Documents": True}
         database.server.finish(database.server.ask("POST", "/admin/compact", order))

@@ -135,7 +135,9 @@ def test_the_choice_of_multi_master_releases_awaited_copies_and_survives_a_recor
 def test_two_voters_say_that_there_is_no_failover_and_one_copy_is_not_harmed(tmp_path):
     with running_cluster(tmp_path, 2, "--consistency", "strong") as cluster:
         first, second = cluster.nodes
-        lone = cluster.create()
+        lone = cluster.create(Settings={strong.SETTING: strong.STRONG})
+        assert "needs no log" in run("database", "consistency", lone.name, "strong", "--url", first.url)
+        assert "without a log" in run("database", "consistency", cluster.create(2).name, "--url", first.url)
         lone.store({"things/1": {"n": 1}})
         assert "notes" not in lone.server.ask("GET", "/health")
         assert "no failover yet" in run("database", "create", "Pair", "--url", first.url)

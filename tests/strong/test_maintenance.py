@@ -169,7 +169,6 @@ def test_the_copy_of_an_encrypted_database_leaves_no_plain_text(tmp_path, certif
         await a.server.databases.keys.put("db", KEY, overwrite=False)
         await create(a, "A", Settings=STRONG, Encrypted=True)
         await write(a, "copied")
-        await wait_for_trim(a)
         await add_instance(a, "B")
         await write(b, "logged")
         assert stored(b, "copied")
@@ -183,7 +182,6 @@ def test_a_database_in_memory_is_copied(tmp_path):
         a, b = await cluster.of(2)
         await create(a, "A", Settings=STRONG)
         await write(a, "copied")
-        await wait_for_trim(a)
         await add_instance(a, "B")
         await write(b, "logged")
         assert stored(b, "copied") and (await opened_on(b)).database.directory is None

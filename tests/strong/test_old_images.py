@@ -11,7 +11,7 @@ import pynori
 from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
-from tests.strong.clusters import STRONG
+from tests.strong.clusters import STRONG, create_only_voter
 from tests.strong.conversions import convert, status_of
 from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.strong.test_disasters import health_of, run_command
@@ -379,7 +379,8 @@ def test_a_majority_on_directories_that_were_left_behind_waits_for_the_latest_on
 
 def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
     first = own_cluster.nodes[0]
-    single, shrunk = (own_cluster.create(0, factor, Settings=STRONG) for factor in (1, 3))
+    single = create_only_voter(own_cluster)
+    shrunk = own_cluster.create(0, 3, Settings=STRONG)
 
     def write_under_id(database):
         save_when_served(database, "things/1")
@@ -391,7 +392,7 @@ def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
     wait_for_members(shrunk, "ABC")
     for tag in "BC":
         run_command("database", "remove-node", shrunk.name, tag, "--url", first.url)
-    wait_until(lambda: status_of(shrunk)["Voters"] == ["A"])
+    wait_until(lambda: status_of(shrunk)["Consistency"] == "Single")
     used_ids = {write_under_id(single), write_under_id(shrunk)}
     first.kill()
 

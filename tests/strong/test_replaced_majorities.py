@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.sharding.databases import Endpoint, Refused, put, running_cluster
-from tests.strong.clusters import STRONG
+from tests.strong.clusters import STRONG, create_only_voter
 from tests.strong.conversions import status_of
 from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.strong.test_disasters import health_of, run_command
@@ -29,7 +29,7 @@ def check_refusals(database, node):
 
 def test_a_former_only_voter_does_not_commit_alone_on_the_directory_that_it_has_left(own_cluster):
     first, *others = own_cluster.nodes
-    database = own_cluster.create(0, 1, Settings=STRONG)
+    database = create_only_voter(own_cluster)
     save_when_served(database, "things/1")
     first.kill()
     left_behind = first.directory
@@ -55,7 +55,7 @@ def test_a_former_only_voter_does_not_commit_alone_on_the_directory_that_it_has_
 
 def test_an_only_voter_reports_a_move_as_a_hint_and_a_return_as_a_problem(own_cluster):
     node = own_cluster.nodes[0]
-    database = own_cluster.create(0, 1, Settings=STRONG)
+    database = create_only_voter(own_cluster)
     save_when_served(database, "things/1")
     node.kill()
     left_behind = node.directory

@@ -39,7 +39,7 @@ def test_only_replicated_strong_databases_rest_and_each_gets_its_turn(tmp_path, 
         a, _ = await cluster.of(2)
         await create(a, "AB", "one", Settings=STRONG)
         await create(a, "AB", "two", Settings=STRONG)
-        await create(a, "A", "alone", Settings=STRONG)
+        await create(a, "A", "alone")
         await create(a, "AB", "eventual")
         databases = a.server.databases
         await until(lambda: sum(opened.may_rest for opened in databases.open_databases()) == 2)

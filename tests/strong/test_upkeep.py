@@ -61,8 +61,8 @@ def test_few_cancelled_writes_stay_noted_and_none_is_committed_after_a_conversio
         raise asyncio.CancelledError
 
     async def steps(cluster):
-        (node,) = await cluster.of(1)
-        await create(node, "A", Settings=STRONG)
+        node, _ = await cluster.of(2)
+        await create(node, "AB", Settings=STRONG)
         opened = await opened_on(node)
         for number in range(5):
             with pytest.raises(asyncio.CancelledError):
@@ -109,7 +109,7 @@ def test_the_files_of_a_quiet_only_instance_are_confirmed_out_of_turn(tmp_path, 
 
     async def steps(cluster):
         (node,) = await cluster.of(1)
-        await create(node, "A", Settings=STRONG)
+        await create(node, "A")
         opened = await opened_on(node)
         opened.database.directory.rename(tmp_path / "moved")
         await until(lambda: "vanished-files" in [problem.key for problem in node.server.problems()])
@@ -120,7 +120,7 @@ def test_the_files_of_a_quiet_only_instance_are_confirmed_out_of_turn(tmp_path, 
 def test_files_that_were_put_aside_are_a_hint_until_they_are_deleted(tmp_path):
     async def steps(cluster):
         (node,) = await cluster.of(1)
-        await create(node, "A", Settings=STRONG)
+        await create(node, "A")
         await node.server.databases.delete(["db"], hard=False)
         folder = await node.server.databases.files.put_aside("db")
 

@@ -42,8 +42,13 @@ def make_strong(view: View, fields: Fields, index: int) -> None:
 
     fields: also sealed, the tags of the instances that were compared; sources, the ids of the equal ones.
     """
+    make_strong_if(view, fields, index, strong.is_wanted(view.record(fields["name"])))
+
+
+def make_strong_if(view: View, fields: Fields, index: int, is_wanted: bool) -> None:
+    """Apply `make_strong` to a database that is to have a log, or raise RaftConcurrency for one that is not."""
     record = _unchanged_record(view, fields)
-    if not strong.is_wanted(record) or set(fields["sealed"]) != set(instances(record)):
+    if not is_wanted or set(fields["sealed"]) != set(instances(record)):
         raise RaftConcurrency("the setting or the nodes of the database have changed")
     for tag in instances(record):  # All have applied the cluster-wide transactions, and no later copy may do so again.
         transactions.applied(view, {"database": fields["name"], "node": tag, "until": index}, index)

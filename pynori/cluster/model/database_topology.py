@@ -323,6 +323,15 @@ def add_awaited(topology: Topology) -> Topology:
     return with_additions(topology, changed)
 
 
+def awaited_moves(topology: Topology) -> dict[str, str]:
+    """Return the moves that begin when the group has its log, in the form of `Moves`."""
+    return {source: target for target, source in topology.awaited.items() if source}
+
+
+def without_awaited_moves(topology: Topology) -> Topology:
+    return with_awaited(topology, {target: source for target, source in topology.awaited.items() if not source})
+
+
 def drain(topology: Topology, tag: str) -> Topology:
     """Make a Member or a Rehab a drained Rehab, which is not promoted until `undrain`."""
     changed = topology if tag in topology.rehabs else demote(topology, tag, "")

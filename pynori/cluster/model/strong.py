@@ -22,7 +22,7 @@ from pynori.letters import to_lower
 SETTING: Final = "Replication.Consistency"
 STRONG: Final = "Strong"
 EVENTUAL: Final = "Eventual"
-SINGLE: Final = "Single"  # shown for a database that names no consistency, and needs no log for its one copy
+SINGLE: Final = "Single"  # shown for a database that needs no log for its one copy, and gets one before its second
 FIELD: Final = sharding.SEQUENCE
 CONVERSION: Final = sharding.CONVERSION
 END: Final = sharding.SEQUENCE_END
@@ -103,7 +103,7 @@ def mode_of(record: Mapping[str, Any]) -> str:
     """Return the consistency that a database has now, as operators see it."""
     if is_strong(record) or (sharding.is_numbered(record) and not sharding.Shard.of(record).awaits_log):
         return STRONG
-    is_single = not setting_of(record) and len(Topology.of_record(record).instances) == 1
+    is_single = setting_of(record) != EVENTUAL and len(Topology.of_record(record).instances) == 1
     return SINGLE if is_single else EVENTUAL
 
 
@@ -111,7 +111,7 @@ def wanted_mode_of(record: Mapping[str, Any]) -> str:
     """Return the consistency that a database is to have, as operators see it."""
     if is_wanted(record) or sharding.is_numbered(record):
         return STRONG
-    return EVENTUAL if setting_of(record) else SINGLE
+    return EVENTUAL if setting_of(record) == EVENTUAL else SINGLE
 
 
 def setting_of(record: Mapping[str, Any]) -> str:
@@ -130,8 +130,8 @@ def is_consistency_setting(name: str) -> bool:
 def is_wanted(record: Mapping[str, Any]) -> bool:
     """Return whether a database is to have a log, in which its copies agree on each commit.
 
-    One that names no consistency has none while it has one copy, and has one from its second copy on. It keeps the log
-    while it only lacks copies that its replication factor asks for.
+    It has none while it has one copy. Unless it has chosen `Eventual`, it has one from its second copy on, and keeps
+    that while it only lacks copies that its replication factor asks for.
     """
     group = Topology.of_record(record)
     kept_count = group.replication_factor if is_strong(record) else 0
@@ -140,8 +140,7 @@ def is_wanted(record: Mapping[str, Any]) -> bool:
 
 def is_wanted_with(record: Mapping[str, Any], copy_count: int) -> bool:
     """Return whether a database is to have a log when it has so many copies. A shard has no choice."""
-    mode = "" if sharding.is_numbered(record) else setting_of(record)
-    return mode == STRONG if mode else copy_count > 1
+    return copy_count > 1 and (sharding.is_numbered(record) or setting_of(record) != EVENTUAL)
 
 
 def copy_count(asked_count: int | None, cluster: Mapping[str, Any]) -> int:
@@ -178,7 +177,7 @@ def with_setting(settings: Mapping[str, Any] | None, mode: str) -> dict[str, Any
 def with_default_setting(record: Mapping[str, Any], server_mode: str) -> dict[str, Any]:
     """Return the record of an unsharded database with a server's choice of `Eventual`, unless it names its own.
 
-    A server's `Strong` is the rule itself. Stored in a record, it would give a log to a database with one copy.
+    A server's `Strong` is the rule itself, so it is not stored.
     """
     if server_mode == STRONG or setting_of(record):
         return dict(record)
@@ -198,9 +197,11 @@ def normalize_setting(settings: dict[str, Any]) -> dict[str, Any]:
 def refuse_converting(record: Mapping[str, Any]) -> None:
     """Raise OperationFailed if an unsharded database has yet to reach its consistency, and so cannot be divided."""
     if is_converting(record):
-        raise OperationFailed(
-            f"the consistency of database '{record['DatabaseName']}' is being converted. Wait for that."
-        )
+        raise conversion_error(record)
+
+
+def conversion_error(record: Mapping[str, Any]) -> OperationFailed:
+    return OperationFailed(f"the consistency of database '{record['DatabaseName']}' is being converted. Wait for that.")
 
 
 def refuse_eventual_shards(record: Mapping[str, Any]) -> None:

@@ -238,11 +238,13 @@ class ShardChanges:
         """End the resharding or the moves of shards that are under way, and delete what they have copied."""
         shard_map = await self._map(name)
         now = wire_time(self._clock.now())
-        if shard_map.resharding is None and (copies := _unfinished_moves(shard_map)):
+        if shard_map.resharding is None and (_awaiting_shards(shard_map) or _unfinished_moves(shard_map)):
             await self._state.records.update(
                 shard_map.record_name, lambda record: record[sharding.SHARDED_DATABASE].update({CANCELLED_AT: now})
             )
-            for group, node in copies:
+            for group in _awaiting_shards(await self._map(name)):
+                await self._state.records.change_topology(group, database_topology.without_awaited_moves)
+            for group, node in _unfinished_moves(await self._map(name)):  # An awaited move may just have begun.
                 await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
             return
         id = _running_resharding(shard_map)["Id"]
@@ -360,6 +362,11 @@ def _with_logs(groups: list[dict[str, Any]]) -> list[dict[str, Any]]:
 def _nodes_of(shard: Shard) -> Sequence[str]:
     """Return the nodes for a shard's successor. Those in rehab count, or the replication factor would drop."""
     return shard.topology.complete_copies[: shard.topology.replication_factor]
+
+
+def _awaiting_shards(shard_map: ShardMap) -> list[str]:
+    """Return the names of the shards that are getting their log for a move."""
+    return [shard.name for shard in shard_map.shards if database_topology.awaited_moves(shard.topology)]
 
 
 def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:

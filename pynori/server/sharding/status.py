@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
-from pynori.cluster.model import sharding, strong
+from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.server.sharding.changes import Plan
@@ -62,7 +62,7 @@ async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
         "Members": group.topology.members,
         "Promotables": group.topology.promotables,
         "Rehabs": group.topology.rehabs,
-        "Moves": group.topology.moves,
+        "Moves": {**database_topology.awaited_moves(group.topology), **group.topology.moves},
         "Unreachable": [tag for tag in group.topology.instances if not shards.network.is_reachable(tag)],
     }
     described["CopyPause"] = await copy_pause(shards, group, list(group.topology.moves.values()))

@@ -1,6 +1,7 @@
 """Applies the entries of releases up to 0.4.0 in which only its setting made a database strong.
 
-A database that named no consistency was eventually consistent, and got its second copy at once.
+A database that named no consistency was eventually consistent, and got its second copy at once. One that named
+`Strong` had a log even with one copy.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ from pynori.cluster.model import strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
-from pynori.errors import RaftConcurrency
 
 
 def refuse_converting(record: Record) -> None:
     """Raise OperationFailed if an unsharded database had yet to reach the consistency of its setting."""
-    strong.refuse_converting(strong.with_default_setting(record, strong.EVENTUAL))
+    if strong.CONVERSION in record or (strong.setting_of(record) == strong.STRONG) != strong.is_strong(record):
+        raise strong.conversion_error(record)
 
 
 def _was_wanted(view: View, fields: Fields) -> bool:
@@ -43,9 +44,7 @@ def _set_stage(view: View, fields: Fields, index: int) -> None:
 
 
 def _make_strong(view: View, fields: Fields, index: int) -> None:
-    if not _was_wanted(view, fields):
-        raise RaftConcurrency("the setting of the database has changed")
-    conversions.make_strong(view, fields, index)
+    conversions.make_strong_if(view, fields, index, _was_wanted(view, fields))
 
 
 COMMANDS: Final = (

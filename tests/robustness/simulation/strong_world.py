@@ -252,7 +252,7 @@ class StrongWorld(World):
     def _unfinished(self) -> Iterator[str]:
         if self.operator.is_tidying:  # Half-way through a replacement, the group looks complete.
             yield "a command of the operator has not ended"
-        if strong.is_strong(self._record) != (strong.setting_of(self._record) == strong.STRONG):
+        if strong.is_strong(self._record) != strong.is_wanted(self._record):
             yield f"the conversion to {strong.setting_of(self._record)} has not ended"
         yield from self._unfinished_group(self._record)
 
