@@ -135,6 +135,15 @@ def describe_growth(status: Status) -> list[str]:
     return [_STRONG_MEANING]
 
 
+def say_missing_failover(client: HttpClient, *names: str) -> None:
+    """Say so if one of some databases or shards, which a command has just made or copied, has two voters."""
+    for name in names:
+        status = client.get_json(with_query(PATH, name=name))
+        if any(len(group["WantedVoters"] or ()) == 2 for group in status.get("Shards", [status])):
+            say(NO_FAILOVER)
+            return
+
+
 def say_choice(client: HttpClient, name: str) -> None:
     """Say which consistency a new database has."""
     database = client.get_json(with_query("/databases", name=name))
@@ -143,8 +152,7 @@ def say_choice(client: HttpClient, name: str) -> None:
         say(f"it takes over kept files, and is not strong yet. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
         say(_STRONG_MEANING)
-        if database.get("HasFailover") is False and len(database["NodesTopology"]["Members"]) > 1:
-            say(NO_FAILOVER)
+        say_missing_failover(client, name)
     elif database.get("Consistency") != SINGLE:
         say("it is eventually consistent: every copy takes writes, and they may conflict")
         say(f"to make the copies act as one server, run: {conversion}")

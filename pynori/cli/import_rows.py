@@ -17,7 +17,7 @@ import click
 import msgspec
 
 from pynori import limits
-from pynori.cli import dumps, exit_codes
+from pynori.cli import consistency, dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
 from pynori.cli.server import URL, node_with, server_at
@@ -255,6 +255,7 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
         try:
             if create:
                 client.call("PUT", "/admin/databases", {"DatabaseName": database})
+                consistency.say_missing_failover(client, database)
         except RequestFailed as error:
             if error.status != 409:
                 raise

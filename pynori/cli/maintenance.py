@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from pynori import limits
-from pynori.cli import exit_codes
+from pynori.cli import consistency, exit_codes
 from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, forget_names, name_of, names_of, with_names
 from pynori.cli.server import URL, node_with, server_at
@@ -102,6 +102,8 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
             show(
                 f"{describe_group(lead['Database']):24} the lead from {name_of(lead['From'])} to {name_of(lead['To'])}"
             )
+        if wait and not dry_run:
+            consistency.say_missing_failover(client, *(move["Database"] for move in moves if not move["From"]))
         moves += leads
     _end_if_blocked(blocked)
     count = "1 move" if len(moves) == 1 else f"{len(moves)} moves"

@@ -22,6 +22,7 @@ from pynori.cli.keys import Command
 from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.cluster.model.strong import NO_FAILOVER
 from pynori.documents.restore_points import RestorePoint, choose_named, choose_point
 from pynori.errors import BackupDoesNotExist
 from pynori.letters import to_lower
@@ -121,6 +122,8 @@ def report(result: dict[str, Any], order: RestoreOrder) -> None:
     """Say what a restore has decided about copies and tasks, and exit with 8 if it has left something out unasked."""
     if (count := result.get("ReplicationFactor", 1)) > 1:
         say(f"It has {count} copies.")
+    if result.get("HasFailover") is False:
+        say(NO_FAILOVER)
     _report_tasks(result.get("Tasks") or [])
     left_out = result.get("LeftOut") or []
     if (order.replication_factor or 0) > result.get("ReplicationFactor", math.inf):

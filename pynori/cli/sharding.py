@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 import click
 
 from pynori import limits
-from pynori.cli import columns, exit_codes
+from pynori.cli import columns, consistency, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
@@ -222,6 +222,7 @@ def _reshard(
         except KeyboardInterrupt:
             cancel_command = format_command("database shard cancel", name)
             end(exit_codes.INTERRUPTED, f"the resharding goes on. To end it, run: {cancel_command}")
+        consistency.say_missing_failover(client, name)
     if state["Status"] != "Completed":
         end(exit_codes.FAILED, state["Result"]["Message"])
     say(state["Result"]["Message"])

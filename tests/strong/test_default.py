@@ -143,6 +143,13 @@ def test_two_voters_say_that_there_is_no_failover_and_one_copy_is_not_harmed(tmp
         assert "no failover yet" in run("database", "create", "Pair", "--url", first.url)
         assert "no failover yet" in run("database", "add-node", cluster.create().name, "--url", first.url)
         assert "no failover yet" in run("database", "consistency", "Pair", "--url", first.url)
+        (tmp_path / "things.jsonl").write_text('{"@metadata": {"@collection": "Things", "@id": "things/1"}}\n')
+        at_first = ("--url", first.url)
+        assert "no failover yet" in run("import", tmp_path / "things.jsonl", *at_first, "--database", "In", "--create")
+        assert "no failover yet" in run("copy", f"{first.url}/In", f"{first.url}/Copy")
+        assert "no failover yet" in run("database", "create", "Split", "--shards", 2, *at_first)
+        run("database", "set-replication-factor", cluster.create().name, 2, *at_first)
+        assert "no failover yet" in run("cluster", "spread", *at_first)
         (note,) = lone.server.ask("GET", "/health")["notes"]
         assert "Pair" in note and "no failover yet" in note
 

@@ -20,13 +20,13 @@ from pynori_core.writer import CollectionFilter, first_duplicate
 
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
-from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, is_strong, is_wanted_with
+from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, is_strong, is_wanted, is_wanted_with
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
-from pynori.errors import InvalidArgument, PynoriError, with_our_errors
+from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
@@ -39,16 +39,20 @@ _PROBE_INTERVAL_MS = 5_000  # while a rule is not built. The writer decides whet
 
 
 def refuse_new_rules(record: Record, definitions: Iterable[Mapping[str, Any]]) -> None:
-    """Raise InvalidArgument if some index definitions would give a multi-master database another unique rule."""
+    """Raise InvalidArgument if some index definitions would give a multi-master database another unique rule.
+
+    While it is being converted, the error is Unavailable, so that clients try again.
+    """
     if is_shard(record) or not is_multi_master(record):
         return
     known_names = {rule.name for rule in rules_of(record["Indexes"].values())}
     for rule in rules_of(definitions):
-        if rule.name not in known_names:
-            raise InvalidArgument(
-                f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is "
-                f"multi-master. {_conversion_advice(record['DatabaseName'])}"
-            )
+        if rule.name in known_names:
+            continue
+        refusal = f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is"
+        if is_wanted(record):
+            raise Unavailable(f"{refusal} still being converted to strong. {_advice(record)}")
+        raise InvalidArgument(f"{refusal} multi-master. {_advice(record)}")
 
 
 def refuse_multi_master(record: Record, copy_count: int) -> None:
@@ -62,7 +66,10 @@ def refuse_multi_master(record: Record, copy_count: int) -> None:
         )
 
 
-def _conversion_advice(name: str) -> str:
+def _advice(record: Record) -> str:
+    name = record["DatabaseName"]
+    if is_wanted(record):
+        return f"To see what the conversion waits for, run: {format_group_command('consistency', name)}"
     return f"To convert it, run: {format_group_command('consistency', name, 'strong')}"
 
 
@@ -84,6 +91,7 @@ class DatabaseUniqueRules(Part):
         self.marks = marks_of(indexes)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
+        self._conversion_advice = _advice(record)
         self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
         are_suspended = bool(enforced) and self._is_replicated
@@ -148,7 +156,7 @@ class DatabaseUniqueRules(Part):
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
         if self._are_suspended:
             text = "its unique rules take no new values, because it is multi-master"
-            problems.append(Problem("unique-rule", text, _conversion_advice(self._database.name)))
+            problems.append(Problem("unique-rule", text, self._conversion_advice))
         with suppress(PynoriError):  # A database reports its own failure.
             problems += filter(None, map(self._problem_of, self._enforced or ()))
         return problems

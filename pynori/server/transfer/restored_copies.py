@@ -19,11 +19,25 @@ def wanted_copy_count(server: Server, asked_count: int | None, origin: Origin) -
     return strong.copy_count(asked_count or max(original_count, strong.copy_count(None, cluster)), cluster)
 
 
+def _groups_of(server: Server, name: str) -> list[str]:
+    shard_map = server.state.sharded.get(name)
+    return [name] if shard_map is None else [shard.name for shard in shard_map.all_shards()]
+
+
+def has_two_voters(server: Server, name: str) -> bool:
+    """Return whether a database or one of its shards needs both of its nodes, since the cluster has no witness."""
+    records = server.state.records
+    return any(
+        len(strong.wanted_voter_tags(records.topology(group), server.state.topology)) == 2
+        for group in _groups_of(server, name)
+        if records.has(group) and strong.is_strong(records.shared(group))
+    )
+
+
 async def add_copies(server: Server, name: str, count: int, check: Check) -> None:
     """Add instances until each group of a database has `count`, and wait until those on live nodes are members."""
     state = server.state
-    shard_map = state.sharded.get(name)
-    groups = [name] if shard_map is None else [shard.name for shard in shard_map.all_shards()]
+    groups = _groups_of(server, name)
     for group in groups:
         for _ in range(count - len(state.records.instances(group))):
             await server.databases.add_instance(group, None, None)
