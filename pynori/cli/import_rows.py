@@ -254,8 +254,9 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
     with server_at(url, timeout_ms) as client:
         try:
             if create:
-                client.call("PUT", "/admin/databases", {"DatabaseName": database})
-                consistency.say_missing_failover(client, database)
+                created = client.call("PUT", "/admin/databases", {"DatabaseName": database})
+                if len(created["Topology"]["Members"]) > 1:
+                    consistency.say_missing_failover(client, database)
         except RequestFailed as error:
             if error.status != 409:
                 raise

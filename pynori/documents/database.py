@@ -60,7 +60,7 @@ from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
-from pynori.documents.unique_rules import UniqueRule, encode_rules
+from pynori.documents.unique_rules import Suspension, UniqueRule, encode_rules
 from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
@@ -610,12 +610,12 @@ class Database:
         self._writer.exempt_versions_before(ticks)
 
     @with_our_errors
-    def enforce_unique(self, rules: Sequence[UniqueRule], are_suspended: bool = False) -> None:
+    def enforce_unique(self, rules: Sequence[UniqueRule], suspension: Suspension | None = None) -> None:
         """Check all later batches against these rules. The next one waits until a new rule's documents are read.
 
-        Rules that `are_suspended` refuse every new value, because another instance may be taking it.
+        With a `suspension`, they refuse every new value, because another instance may be taking it.
         """
-        self._writer.enforce_unique(encode_rules(rules, are_suspended))
+        self._writer.enforce_unique(encode_rules(rules, suspension))
         self.unique_rules = tuple(rules)
 
     @with_our_errors

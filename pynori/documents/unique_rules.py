@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from enum import Enum, auto
 from typing import Any, Final
 
 import msgspec
@@ -85,6 +86,13 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
         }
         digest = hashlib.blake2b(msgspec.json.encode([self.collection, meaning]), digest_size=7).digest()
         return {"Id": int.from_bytes(digest, "little"), **meaning}
+
+
+class Suspension(Enum):
+    """Why the rules of a database refuse every new value: another instance may be taking it."""
+
+    MULTI_MASTER = auto()
+    CONVERTING = auto()  # It is about to be strong, so the refusal asks for another attempt.
 
 
 class UniqueState(msgspec.Struct, frozen=True, rename="pascal"):
@@ -163,12 +171,12 @@ def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     return None
 
 
-def encode_rules(rules: Iterable[UniqueRule], are_suspended: bool = False) -> bytes:
+def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
     from pynori_core.documents import key_of
 
-    suspension = {"IsSuspended": True} if are_suspended else {}
+    flags = {"IsSuspended": True, "IsConverting": suspension is Suspension.CONVERTING} if suspension else {}
     by_collection: dict[str, list[dict[str, Any]]] = {}
     for rule in rules:
-        by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | suspension)
+        by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | flags)
     return msgspec.json.encode(by_collection) if by_collection else b""

@@ -64,11 +64,6 @@ def test_a_changing_class_agrees_with_its_model(memory, seed):
     History(memory, seed).run(80)
 
 
-def test_a_changing_class_in_a_strong_database(server):
-    with pynori.open(f"{server.url}/StrongHistory", consistency="strong") as db:
-        History(db, 11).run(60)
-
-
 def test_the_page():
     names = {"__name__": "__main__"}
     for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/class-rules.md").read_text(), re.DOTALL):

@@ -118,9 +118,10 @@ def test_a_compaction_keeps_tombstones_unless_it_is_asked_to_purge(tmp_path: Pat
 
 
 def test_the_folder_of_a_strong_member_is_read_with_a_doubt_and_never_written(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 1) as cluster:
-        served = cluster.create(Settings={"Replication.Consistency": "Strong"})
+    with running_cluster(tmp_path, 2) as cluster:
+        served = cluster.create(0, 2, Settings={"Replication.Consistency": "Strong"})
         served.store({"things/1": {}})
+        served.load("things/1")  # The first node has it then, whichever leads.
         folder = cluster.nodes[0].directory / "Databases" / served.name
     (schema := tmp_path / "schema.json").write_text("{}")
     (rows := tmp_path / "rows.jsonl").write_text('{"n": 1}')

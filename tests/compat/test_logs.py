@@ -36,8 +36,19 @@ def test_each_entry_has_the_effects_that_it_had_in_the_release(name):
         assert effects == {"changes": step["changes"], "errors": step["errors"]}
 
 
-@pytest.mark.parametrize("story", ["two spellings", "sharding during a conversion"])
-def test_a_new_entry_has_the_present_meaning_whatever_the_level(story):
+@pytest.mark.parametrize(("nodes", "errors"), [(["A"], []), (["A", "B"], ["OperationFailed"])])
+def test_a_new_division_waits_only_for_a_database_that_needs_a_log(nodes, errors):
+    given = {"DatabaseName": "db", "Settings": {"Replication.Consistency": "Strong"}}
+    record = records.new_record(given, nodes, (GROUP, "TRANSACTIONS"))
+    fields = {"record": record, "factor": len(nodes), "candidates": nodes, "away": []}
+    creation = EntryKind.NORMAL, msgspec.msgpack.encode([PROPOSER, 1, 0, "database.create", 2, fields])
+    *before, _, division = entries_of("sharding during a conversion below level 5", PROTOCOL)
+    joining = entries_of("two spellings below level 5")[len(before)]  # of node B
+    assert [effects["errors"] for effects in apply_log([*before, joining, creation, division])[-2:]] == [[], errors]
+
+
+def test_a_new_entry_has_the_present_meaning_whatever_the_level():
+    story = "two spellings"
     low, high = LOGS[f"{story} below level 5"][-1], LOGS[f"{story} at level 5"][-1]
     effects = apply_log(entries_of(f"{story} below level 5", PROTOCOL))
 

@@ -72,7 +72,7 @@ def test_late_writes_are_kept_and_reported(tmp_path: Path, monkeypatch: pytest.M
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("shard_count", "consistency"), [(0, "Eventual"), (0, "Strong"), (3, "Strong")])
+@pytest.mark.parametrize(("shard_count", "consistency"), [(0, "Eventual"), (3, "Strong")])
 def test_the_later_of_two_versions_in_a_dump_is_stored(
     cluster: Cluster, tmp_path: Path, shard_count: int, consistency: str
 ) -> None:

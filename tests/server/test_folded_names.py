@@ -23,7 +23,6 @@ TWINS = ("Maße", "Masse")
 INDEX = {"Name": "ByOwner", "Maps": ["from n in docs.Notes select new { n.Owner }"]}
 RECORDS = {
     "plain": {},
-    "strong": {"Settings": {"Replication.Consistency": "Strong"}},
     "sharded": {"Sharding": {"Shards": {"0": {}, "1": {}}}},
 }
 
@@ -90,7 +89,9 @@ def test_a_node_holds_both_databases_that_another_has_created(serve, volume, tmp
     async def main():
         async with serve(tmp_path / "first") as first, serve(volume / "second") as second:
             await first.server.nodes.add(second.url, "B", is_watcher=False)
-            await asyncio.gather(*(create(first, name, RECORDS["strong"], factor=2) for name in TWINS))
+            await asyncio.gather(
+                *(create(first, name, {"Settings": {"Replication.Consistency": "Strong"}}, factor=2) for name in TWINS)
+            )
             assert [await owners(second, name) for name in TWINS] == [["Maße"], ["Masse"]]
 
     asyncio.run(main())

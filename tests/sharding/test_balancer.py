@@ -1,11 +1,14 @@
 """Shards split above a size and move to emptier nodes by themselves."""
 
+import asyncio
 import random
 
 import pytest
 
+from pynori.cluster.model import database_topology
 from pynori.sharding.balancing import median_bucket
-from tests.sharding.databases import Refused
+from tests.cluster import cluster_of_nodes
+from tests.sharding.databases import Db, Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
 
@@ -61,17 +64,23 @@ def test_a_slow_move_can_be_cancelled(crowded):
     assert [shard["Members"] + shard["Promotables"] for shard in serving(db)] == [["A"]] * 3
 
 
-def test_a_move_that_waits_for_the_log_of_its_shard_can_be_cancelled(own_cluster):
-    db = own_cluster.create(3)
-    switch = {"DatabaseNames": [db.name]}
-    db.server.ask("POST", "/admin/databases/disable", switch)
-    db.server.ask("POST", "/admin/cluster/spread", without="C")
-    wait_until(lambda: any(shard["Moves"] for shard in serving(db)))
-    assert not any(shard["Promotables"] for shard in serving(db))
-    db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
-    db.server.ask("POST", "/admin/databases/enable", switch)
-    wait_until(lambda: not db.server.ask("GET", "/admin/databases/consistency", name=db.name)["IsConverting"])
-    assert [(shard["Members"], shard["Moves"]) for shard in serving(db)] == [([tag], {}) for tag in "ABC"]
+def test_a_move_that_waits_for_the_log_of_its_shard_can_be_cancelled(tmp_path):
+    async def steps(cluster):
+        node, _ = await cluster.of(2)
+        db = Db(node.server.url, "db")
+        record = {"Sharding": {"Shards": {"0": {"Members": ["A"]}}}, "Disabled": True}  # This delays the log.
+        await asyncio.to_thread(db.server.ask, "PUT", "/admin/databases", record, name="db")
+        await node.state.records.change_topology("db$0", lambda group: database_topology.move(group, "A", "B"))
+        await asyncio.to_thread(cancel, db)
+
+    def cancel(db):
+        assert [(shard["Moves"], shard["Promotables"]) for shard in serving(db)] == [({"A": "B"}, [])]
+        db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
+        db.server.ask("POST", "/admin/databases/enable", {"DatabaseNames": [db.name]})
+        wait_until(lambda: not db.server.ask("GET", "/admin/databases/consistency", name=db.name)["IsConverting"])
+        assert [(shard["Members"], shard["Moves"]) for shard in serving(db)] == [(["A"], {})]
+
+    cluster_of_nodes.run(tmp_path, steps)
 
 
 def test_a_wrong_setting_is_refused(db):

@@ -11,21 +11,26 @@ def strong_database(cluster, factor=3, **record):
     return cluster.database(0, factor, Settings=STRONG, **record)
 
 
-def create_only_voter(cluster, tag="A"):
-    """Return a database with one copy and a log, which it keeps because its replication factor asks for another."""
-    helper = next(other for other in reversed(cluster.tags) if other != tag)
-    database = cluster.create(0, 2, Settings=STRONG, Topology={"Members": [tag, helper]})
+def create_only_voter(cluster):
+    """Return a database whose only copy, on node A, has a log."""
+    database = cluster.create(0, 2, Settings=STRONG, Topology={"Members": ["A", "C"]})
+    leave_only_voter(database, "C", keeps_files=False)
+    return database
+
+
+def leave_only_voter(database, removed_tag, keeps_files):
+    """Remove the copy beside that of node A. The log stays, because the replication factor asks for another copy."""
     server = database.server
     names = {"DatabaseNames": [database.name]}
     server.ask("POST", "/admin/databases/disable", names)  # Otherwise the log might go before the factor is raised.
-    server.ask("DELETE", "/admin/databases", {**names, "FromNodes": [helper], "HardDelete": True, "Force": True})
+    removal = {**names, "FromNodes": [removed_tag], "HardDelete": not keeps_files, "Force": True}
+    server.ask("DELETE", "/admin/databases", removal)
     wish = {"ReplicationFactor": 2, "DynamicNodesDistribution": False}
     server.ask("POST", "/admin/databases/topology/modify", wish, name=database.name)
     server.ask("POST", "/admin/databases/enable", names)
 
     def votes_alone():
         status = server.ask("GET", "/admin/databases/consistency", name=database.name)
-        return (status["Voters"], status["Leader"], status["IsConverting"]) == ([tag], tag, False)
+        return (status["Voters"], status["Leader"], status["IsConverting"]) == (["A"], "A", False)
 
     wait_until(votes_alone)
-    return database

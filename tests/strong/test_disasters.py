@@ -10,7 +10,7 @@ import pytest
 import pynori
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, put
-from tests.strong.clusters import STRONG
+from tests.strong.clusters import STRONG, create_only_voter, leave_only_voter
 from tests.strong.conversions import status_of
 from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.waiting import wait_until
@@ -58,7 +58,7 @@ def test_one_node_after_another_loses_files_and_no_write_is_lost(own_cluster, tm
 def test_a_written_copy_that_replaces_the_folder_of_a_member_is_not_served_as_agreed(own_cluster, tmp_path):
     first, second, _ = own_cluster.nodes
     shared = own_cluster.create(0, 3, Settings=STRONG)
-    only = own_cluster.create(0, 1, Settings=STRONG)
+    only = create_only_voter(own_cluster)
     for database in (shared, only):
         database.save(put("things/1", {}))
     first.kill()
@@ -80,7 +80,7 @@ def test_a_written_copy_that_replaces_the_folder_of_a_member_is_not_served_as_ag
 
 def test_an_only_instance_that_lacks_trimmed_commits_is_recovered_only_by_force(own_cluster, tmp_path):
     node = own_cluster.nodes[0]
-    database = own_cluster.create(0, 1, Settings=STRONG)
+    database = create_only_voter(own_cluster)
     folder = node.directory / "Databases" / database.name
     database.save(put("things/1", {}))
     node.kill()
@@ -139,8 +139,8 @@ def test_a_majority_without_its_logs_waits_for_a_recovery_that_keeps_all_writes(
 
 def test_new_nodes_do_not_stand_in_for_a_lost_log(own_cluster):
     first, second, _ = own_cluster.nodes
-    database = own_cluster.create(0, 1, Settings=STRONG)
-    neighbour = own_cluster.create(0, 1, Settings=STRONG, Topology={"Members": ["B"]})
+    database = create_only_voter(own_cluster)
+    neighbour = own_cluster.create(Topology={"Members": ["B"]})
     database.save(put("things/1", {}))
     first.kill()
     shutil.rmtree(first.directory / "StrongLogs")
@@ -173,18 +173,17 @@ def test_a_voter_that_is_to_stay_alone_gets_its_lost_log_back_from_the_others(ow
     removal = {"DatabaseNames": [database.name], "FromNodes": ["B"], "Force": True}
     wait_until(lambda: database.server.ask("DELETE", "/admin/databases", removal), ignore=(Refused,))
     witness.start()
-    wait_until(lambda: status_of(database)["Voters"] == ["A"])
+    wait_until(lambda: status_of(database)["Consistency"] == "Single")
     assert documents_of(database).keys() == {"things/1"}
 
 
 def test_neither_empty_nor_kept_files_continue_a_log_that_was_set_back(own_cluster, tmp_path):
     first, second, _ = own_cluster.nodes
-    databases = _, shrunk = [own_cluster.create(0, factor, Settings=STRONG) for factor in (1, 2)]
+    shrunk = own_cluster.create(0, 2, Settings=STRONG)
+    databases = create_only_voter(own_cluster), shrunk
     shrunk.save(put("things/0", {}))
     assert documents_of(shrunk.through(second))
-    shrunk.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [shrunk.name], "FromNodes": ["B"]})
-    for database in databases:
-        wait_until(lambda database=database: status_of(database)["Voters"] == ["A"])
+    leave_only_voter(shrunk, "B", keeps_files=True)
     assert stop_all([first]) == [0]
     shutil.copytree(first.directory / "StrongLogs", tmp_path / "old")
     first.start()

@@ -36,8 +36,9 @@ int main(int count, char **words) {
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with running_cluster(tmp_path_factory.mktemp("member"), 2) as cluster:
-        served = cluster.create(Settings=STRONG)
+        served = cluster.create(0, 2, Settings=STRONG)
         served.store({"things/1": {"n": 1}})
+        served.load("things/1")  # The first node has it then, whichever leads.
         with pynori.open(f"{cluster.nodes[0].url}/{served.name}") as db:
             assert db.get("things/1")
         return cluster.nodes[0].directory / "Databases" / served.name

@@ -11,8 +11,8 @@ import pynori
 from pynori.errors import PynoriError
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
-from tests.strong.clusters import STRONG, create_only_voter
-from tests.strong.conversions import convert, status_of
+from tests.strong.clusters import STRONG, create_only_voter, leave_only_voter
+from tests.strong.conversions import convert
 from tests.strong.operations import documents_of, recover, save_when_served, wait_for_members
 from tests.strong.test_disasters import health_of, run_command
 from tests.waiting import wait_until
@@ -390,9 +390,8 @@ def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
         write_under_id(database)
     image = take_image(first)
     wait_for_members(shrunk, "ABC")
-    for tag in "BC":
-        run_command("database", "remove-node", shrunk.name, tag, "--url", first.url)
-    wait_until(lambda: status_of(shrunk)["Consistency"] == "Single")
+    run_command("database", "remove-node", shrunk.name, "B", "--url", first.url)
+    leave_only_voter(shrunk, "C", keeps_files=False)
     used_ids = {write_under_id(single), write_under_id(shrunk)}
     first.kill()
 

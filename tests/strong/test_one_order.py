@@ -76,7 +76,12 @@ def test_an_upgraded_database_takes_no_new_unique_value_until_it_is_strong(tmp_p
             database.save(put("users/1", {"email": "ada", "n": number}, "Users"))
         first.ask("POST", "/admin/replication/pause", value="false")
         wait_until(lambda: all(each.send("GET", "/docs", id="users/1").status == 409 for each in (first, second)))
-        first.save(put("users/1", {"email": "ada", "n": 2}, "Users"))  # The conversion waits for this.
+
+    def end_conflict(first):
+        """The conversion waits for the conflict, and a new value may be sent again until then."""
+        batch = {"Commands": [put("users/2", {"email": "bob"}, "Users")]}
+        wait_until(lambda: (reply := first.send("POST", "/bulk_docs", batch)).status == 503 and b"waits" in reply.body)
+        first.save(put("users/1", {"email": "ada", "n": 2}, "Users"))
 
     async def set_consistency(node, mode):
         await node.state.records.update("db", lambda record: record.update(Settings={strong.SETTING: mode}))
@@ -92,6 +97,7 @@ def test_an_upgraded_database_takes_no_new_unique_value_until_it_is_strong(tmp_p
             await until(lambda node=node: node.server.databases.find("db").strong is None)
         await asyncio.to_thread(use_as_multi_master, first, second)
         await set_consistency(a, strong.STRONG)
+        await asyncio.to_thread(end_conflict, first)
         await until(lambda: all(strong.is_strong(node.state.records.get("db")) for node in nodes))
         await asyncio.to_thread(second.save, put("users/2", {"email": "bob"}, "Users"))
 

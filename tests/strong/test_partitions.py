@@ -61,44 +61,51 @@ def readiness(cluster):
     return [health.ready(node.server)[0] for node in cluster.nodes]
 
 
+@pytest.fixture
+def after_deletion(tmp_path):
+    """Five nodes, which have deleted a database while D and E, a majority of its voters, were cut off."""
+    with simulated_cluster(tmp_path, 5, idle_s=5) as cluster:
+        create(cluster, "CDE")
+        for node in cluster.nodes[3:]:
+            cut_off(cluster, node)
+        delete(cluster)
+        yield cluster
+
+
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_a_name_is_not_reused_while_its_only_instance_may_take_writes(cluster, is_lost):
-    holder = cluster.nodes[2]
-    create(cluster, "C")
-    cut_off(cluster, holder)
-    delete(cluster)
-    with pytest.raises(OperationFailed, match="node C may still take writes"):
+def test_a_name_is_not_reused_while_a_majority_of_its_voters_may_take_writes(after_deletion, is_lost):
+    cluster = after_deletion
+    with pytest.raises(OperationFailed, match=r"D.* may still take writes"):
         create(cluster, "A", NAME.upper(), settings=EVENTUAL)
-    with pytest.raises(OperationFailed, match="node C may still take writes"):
+    with pytest.raises(OperationFailed, match=r"D.* may still take writes"):
         cluster.run(
             cluster.leader.sharding.changes.create({"DatabaseName": NAME, "Sharding": {"Shards": {"0": {}}}}, 1)
         )
     if is_lost:
-        remove(cluster, "C")
+        remove(cluster, "D")
+        remove(cluster, "E")
     else:
         reconnect(cluster)
-    create(cluster, "A")
+    create(cluster, "AB")
     assert cluster.nodes[0].find(NAME).strong
 
 
-def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(cluster):
-    create(cluster, "C")
-    cut_off(cluster, cluster.nodes[2])
-    delete(cluster)
+def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(after_deletion):
+    cluster = after_deletion
     cluster.run(cluster.leader.state.driver.propose("strong.abandon", {}))
     with pytest.raises(OperationFailed, match="not free yet"):
         create(cluster, "A")
     reconnect(cluster)
     create(cluster, "A")
-    assert cluster.nodes[2].server.databases.open_databases() == []
+    assert not any(node.server.databases.open_databases() for node in cluster.nodes[2:])
 
 
 @pytest.mark.parametrize("hard", [False, True])
 def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster, hard):
-    create(cluster, "BC", settings=EVENTUAL)
+    create(cluster, "C", settings=EVENTUAL)
     cut_off(cluster, cluster.nodes[2])
     cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
-    create(cluster, "A")
+    create(cluster, "AB")
     assert cluster.nodes[0].find(NAME).strong
     etag = cluster.nodes[0].server.state.shapes.database_topology(NAME, "", {})["Etag"]
     head = f"PUT /databases/{NAME}/docs?id=1 HTTP/1.1\r\nHost: localhost\r\nTopology-Etag: {etag}\r\n"
@@ -111,7 +118,7 @@ def test_a_minority_does_not_keep_a_name(cluster):
     create(cluster, "ABC")
     cut_off(cluster, cluster.nodes[2])
     delete(cluster)
-    create(cluster, "A")
+    create(cluster, "AB")
     assert cluster.nodes[0].find(NAME).strong
 
 

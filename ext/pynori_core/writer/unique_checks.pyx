@@ -158,6 +158,11 @@ cdef int refuse_suspended(const BlittableValue* rule, CommandFailure* failure) n
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
     blittable_string(&name, &text, &size)
+    if member_of(rule, b"IsConverting").type == BLITTABLE_TRUE:
+        error_set(&failure.detail, E_BUSY, b"the rule '%.*s' takes no new values until the database is converted to "
+                  b"strong. To see what that waits for, run: pynori database consistency NAME", shown_size(text, size),
+                  text)
+        return E_BUSY
     error_set(&failure.detail, E_INVALID, b"the rule '%.*s' takes no new values while the database is multi-master. "
               b"Run: pynori database consistency NAME strong", shown_size(text, size), text)
     return E_INVALID

@@ -25,7 +25,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import is_built, list_suspects, probe_of
-from pynori.documents.unique_rules import UniqueRule, UniqueState, marks_of, rules_of
+from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of, rules_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
 from pynori.parts.part import Part, Record
@@ -80,7 +80,7 @@ class DatabaseUniqueRules(Part):
         self._database = database
         self._state = state
         self._enforced: list[UniqueRule] | None = None
-        self._are_suspended = False
+        self._suspension: Suspension | None = None
         self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
@@ -94,11 +94,13 @@ class DatabaseUniqueRules(Part):
         self._conversion_advice = _advice(record)
         self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
-        are_suspended = bool(enforced) and self._is_replicated
-        if enforced == self._enforced and are_suspended == self._are_suspended:
+        suspension = None
+        if enforced and self._is_replicated:
+            suspension = Suspension.CONVERTING if is_wanted(record) else Suspension.MULTI_MASTER
+        if enforced == self._enforced and suspension is self._suspension:
             return
-        self._database.enforce_unique(enforced, are_suspended)
-        self._are_suspended = are_suspended
+        self._database.enforce_unique(enforced, suspension)
+        self._suspension = suspension
         self._enforced = enforced
         self._unbuilt = {}
         self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
@@ -154,7 +156,7 @@ class DatabaseUniqueRules(Part):
 
     def problems(self) -> list[Problem]:
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
-        if self._are_suspended:
+        if self._suspension:
             text = "its unique rules take no new values, because it is multi-master"
             problems.append(Problem("unique-rule", text, self._conversion_advice))
         with suppress(PynoriError):  # A database reports its own failure.

@@ -107,6 +107,7 @@ def replicate_missed_changes(scenario: Scenario) -> None:
 def replicate_missed_revisions(scenario: Scenario) -> None:
     """Continue `replicate_missed_changes` with revisions on, so that B receives every version."""
     scenario.step("the same with revisions")
+    scenario.wait("the two have elected a leader again", lambda: scenario.cluster(1)["Leader"])
     scenario.create(1, KEPT, 2)
     keep_revisions(scenario, KEPT)
     scenario.wait("B knows of them", lambda: scenario.ask(2, "GET", f"/databases/{KEPT}/admin/record")["Revisions"])
