@@ -29,7 +29,7 @@ import re
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import sha256
 from types import CoroutineType
 from typing import Any, ClassVar, NoReturn, Protocol, TypeVar
@@ -106,6 +106,7 @@ REQUEST_ID = "raft-request-id"  # the query key with the client's id for a chang
 _KEYS_OF_CHANGES = ("key", "index", "name", "value", "force")
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
 TOPOLOGY_ETAG = b"topology-etag"
+_TOPOLOGY_FIELDS_MAX = 256  # parsed values of that field that are kept; each request to a strong database has one
 CLUSTER = CLUSTER_FIELD.lower().encode()
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
@@ -386,23 +387,31 @@ def _refuse_other_cluster(request: Request) -> None:
 
 def _is_client_ahead(request: Request) -> bool:
     """Return whether a client has a later strong topology than this node, which would serve it without a majority."""
-    known_etag = parse_strong(request.etag(TOPOLOGY_ETAG) or "")
+    known_etag = _parse_strong_field(request.fields[TOPOLOGY_ETAG])
     if not known_etag:
         return False
-    records = request.listener.server.state.records
+    listener = request.listener
     # RavenDB's clients take any topology after a failure, so they must not be given an older one.
     name = request.text("name") if request.route.path == "/topology" else request.database_name
     key = to_lower(name)
-    if not records.has(key):
-        return False
-    if known_etag > request.listener.topology_etag(name):
+    records = listener.server.state.records
+    if known_etag > listener.topology_etag(name) and records.has(key):
         voters = records.voters(key)
         if voters is None or voters.quorum == 1:
             return True
-    opened, _ = request.listener.server.databases.look_up(key)
-    if opened is None or opened.strong is not None:
+    opened, _ = listener.server.databases.look_up(key)
+    if opened is None or opened.strong is not None or not records.has(key):
         return False
     return opened.group_id != records.group_id(key)  # An earlier database of the same name is still open.
+
+
+@lru_cache(maxsize=_TOPOLOGY_FIELDS_MAX)
+def _parse_strong_field(field: bytes) -> int:
+    return parse_strong(_unquote_etag(field))
+
+
+def _unquote_etag(field: bytes) -> str:
+    return field.decode("latin-1").strip().removeprefix("W/").strip('"')
 
 
 def whole(method: str, path: str, handler: Handler, permission: Permission, operation: str = "") -> Route:
@@ -627,9 +636,7 @@ class Request(RequestBase):
     def etag(self, name: bytes) -> str | None:
         """A field that holds an etag, without its quotes; None when it is not there."""
         value = self.fields.get(name)
-        if value is None:
-            return None
-        return value.decode("latin-1").strip().removeprefix("W/").strip('"')
+        return None if value is None else _unquote_etag(value)
 
     def etags(self, name: bytes) -> list[str]:
         """The etags in a field that may hold a list. A change vector has commas, so only quotes make a list."""
