@@ -180,7 +180,7 @@ class Database:
         self.flagged_etags: dict[Flag, FlaggedEtags] = {}
         self._row_counts: RowCounts | None = None
         self._closing: asyncio.Task[None] | None = None
-        self.tombstones = TombstoneCleaner(name, self.submit)
+        self.tombstones = TombstoneCleaner(name, self.submit, lambda: self.last_etag)
         self.tombstones.start()
         self.contents = Contents(self)
 

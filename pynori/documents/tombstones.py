@@ -17,15 +17,23 @@ from pynori import limits
 from pynori.runtime.reporting import log
 
 ETAG_MAX = 2**63 - 1
+_IDLE_ROUNDS_MAX = 11  # skipped in a row while no tombstone can go. A purge also drops receipts whose time is over.
 
 
 class TombstoneCleaner:
     """Cleans one database. Belongs to its event loop."""
 
-    __slots__ = ("_held", "_name", "_submit", "_task", "_until", "settle")
+    __slots__ = ("_held", "_name", "_purged_at", "_read_last_etag", "_submit", "_task", "_until", "settle")
 
-    def __init__(self, name: str, submit: Callable[[Batch], asyncio.Future[list[CommandResult]]]) -> None:
+    def __init__(
+        self,
+        name: str,
+        submit: Callable[[Batch], asyncio.Future[list[CommandResult]]],
+        read_last_etag: Callable[[], int],
+    ) -> None:
         self._name = name
+        self._read_last_etag = read_last_etag
+        self._purged_at: tuple[int, int] | None = None  # `_state` before the last purge, unless `settle` has limited it
         self._submit = submit
         self._held: dict[str, int] = {}
         self._until: dict[int, int] = {}  # Temporary holds: the etag, by the minute of loop time at which it ends.
@@ -56,7 +64,16 @@ class TombstoneCleaner:
 
     async def purge(self) -> int:
         """Drop all tombstones that may go, in batches between which other writes pass; returns their number."""
-        return await self._purge_up_to(ETAG_MAX if self.settle is None else await self.settle())
+        state = last_etag, _ = self._state()
+        settled_etag = ETAG_MAX if self.settle is None else await self.settle()
+        purged = await self._purge_up_to(settled_etag)
+        self._purged_at = state if settled_etag >= last_etag and state == self._state() else None
+        return purged
+
+    def _state(self) -> tuple[int, int]:
+        """Return what decides which tombstones may go."""
+        last_etag = self._read_last_etag()
+        return last_etag, min(last_etag, self.etag_max)
 
     async def wait_for_purge(self) -> None:
         """Return when no purge that began before the latest `hold` is on its way to the writer."""
@@ -84,9 +101,14 @@ class TombstoneCleaner:
             self._task = None
 
     async def _run(self) -> None:
+        skipped_count = 0
         while True:
             await asyncio.sleep(limits.TOMBSTONE_PURGE_INTERVAL_MS / 1_000)
             try:
+                if self._purged_at == self._state() and skipped_count < _IDLE_ROUNDS_MAX:
+                    skipped_count += 1
+                    continue
+                skipped_count = 0
                 purged = await self.purge()
             except Exception as error:  # a busy queue or a full disk; the next round tries again
                 log.error("tombstones", f"purging tombstones failed: {error}", db=self._name)

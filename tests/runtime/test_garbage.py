@@ -7,7 +7,7 @@ import weakref
 import pytest
 
 from pynori import limits
-from pynori.runtime.scheduling.garbage import FullCollections
+from pynori.runtime.scheduling.garbage import QUIET_REST_TIMES, FullCollections
 from pynori.runtime.time.clock import ManualClock
 
 pytestmark = pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python collects in increments")
@@ -72,3 +72,28 @@ def test_young_garbage_waits_for_the_next_poll() -> None:
         running.cancel()
 
     asyncio.run(main())
+
+
+def test_a_process_that_has_hardly_grown_collects_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = ManualClock()
+    took_ms = 200
+    collected_at_ms = []
+
+    def collect() -> None:
+        collected_at_ms.append(clock.monotonic_ms())
+        clock.advance(took_ms)
+
+    monkeypatch.setattr(gc, "collect", collect)
+    monkeypatch.setattr(gc, "get_count", lambda: (0, 0, 1_000))
+    monkeypatch.setattr("sys.getallocatedblocks", lambda: 1_000_000)
+    collections = FullCollections(clock)
+    collections.look()
+    clock.advance(limits.GARBAGE_WAIT_MS)
+    collections.look()
+    assert len(collected_at_ms) == 1
+    monkeypatch.setattr("sys.getallocatedblocks", lambda: 1_030_000)
+    collections.look()
+    assert len(collected_at_ms) == 2
+    clock.advance(took_ms * QUIET_REST_TIMES)
+    collections.look()
+    assert len(collected_at_ms) == 3

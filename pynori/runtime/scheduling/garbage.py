@@ -21,6 +21,8 @@ from pynori.runtime.time.clock import Clock
 NEVER = 2**31 - 1
 YOUNG_OBJECTS_MAX = 7_000  # above what a batch of small requests holds
 YOUNG_COLLECTIONS_MAX = 1  # before the middle generation is collected too; a low number keeps that pause short
+QUIET_GROWTH = 1.02  # of the allocated blocks, below which a collection can free little
+QUIET_REST_TIMES = 2_000  # of the last collection's duration, for which the next one then waits
 
 
 class FullCollections:
@@ -32,6 +34,7 @@ class FullCollections:
         self._blocks = sys.getallocatedblocks()  # the fewest since the last collection
         # The earliest time of the next full collection, and the time since which one has been due.
         self._next_ms = self._wanted_ms = clock.monotonic_ms()
+        self._quiet_next_ms = self._next_ms  # the earliest time while the number of blocks has hardly grown
 
     async def run(self) -> None:
         """Poll until cancelled. Do nothing on a Python with incremental collection, which has no third threshold."""
@@ -59,7 +62,8 @@ class FullCollections:
         now_ms = self._clock.monotonic_ms()
         blocks = sys.getallocatedblocks()
         self._blocks = min(self._blocks, blocks)
-        if gc.get_count()[2] <= self._thresholds[2] or now_ms < self._next_ms:
+        is_quiet = blocks < self._blocks * QUIET_GROWTH and now_ms < self._quiet_next_ms
+        if gc.get_count()[2] <= self._thresholds[2] or now_ms < self._next_ms or is_quiet:
             self._wanted_ms = now_ms
             return
         is_busy = blocks > self._blocks + limits.GARBAGE_BUSY_BLOCKS
@@ -70,3 +74,4 @@ class FullCollections:
         self._wanted_ms = self._clock.monotonic_ms()
         took_ms = self._wanted_ms - now_ms
         self._next_ms = now_ms + min(took_ms * limits.GARBAGE_REST_TIMES, limits.GARBAGE_WAIT_MS)
+        self._quiet_next_ms = now_ms + took_ms * QUIET_REST_TIMES
