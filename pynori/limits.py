@@ -525,8 +525,6 @@ REPLICATION_SETTLED_MS: Final = 1_000  # a link that holds for so long has recov
 # How long an opening instance waits for a receiver to report its position for that instance's id.
 POSITION_ASK_MS: Final = 1_000
 REBOOT_PEERS_WAIT_MS: Final = 20_000  # after a reboot, for all receivers; then the instance takes a new id
-POWER_CUT_WAIT_MS: Final = 5_000  # a majority that has rebooted together waits so long for the other nodes
-REBOOT_VOTE_WAIT_MS: Final = 120_000  # after a reboot, for a leader or all voters; then the node votes anyway
 # With this many ids in a database's change vector, a merely suspected rollback adds no new one.
 INSTANCE_IDS_MAX: Final = 64
 COMPARISON_PAGE_ITEMS: Final = 250_000  # hashes that an instance lists in one pass over its items

@@ -188,6 +188,8 @@ def resume_voting(url: str, dry_run: bool) -> None:
     Such a node votes again by itself when the other members are back. Use this only if one is lost for good: changes
     that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
     other nodes first: the shards continue with the keys that those have. Exits with 8 if shards may have lost writes.
+
+    A former member whose data directory is empty becomes a new server by this.
     """
     with server_at(url) as client:
         if dry_run:

@@ -74,7 +74,7 @@ class Settings:
     election_timeout_ms: int = limits.RAFT_ELECTION_MS
     operation_timeout_seconds: int = limits.PROPOSAL_WAIT_MS // 1_000
     probe_period_ms: int = limits.SWIM_PERIOD_MS
-    trust_power_cuts: bool = True
+    trust_power_cuts: bool = False
     rotate_after_seconds: int = 5
     default_shard_count: int = 0
     consistency: str = "Strong"
@@ -425,9 +425,9 @@ OPTIONS: tuple[Option, ...] = (
         "trust_power_cuts",
         SWITCH,
         ("trust-power-cuts",),
-        "When a majority of the members have rebooted together and another node is missing, they trust their files "
-        "after 5 seconds. So does one node at once, if a running member vouches for it. Turn it off where machines are "
-        "restored from snapshots: they then wait for two minutes, and their databases take new ids.",
+        "Declares that this machine is never restored from a snapshot. After a reboot, the node then trusts its files "
+        "at once, so a majority returns from a power cut without the missing nodes. If it is restored from one "
+        "nevertheless, acknowledged writes can be lost.",
     ),
     Option(
         "Cluster.TimeBeforeRotatingPreferredNodeInSec",

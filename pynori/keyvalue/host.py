@@ -15,6 +15,7 @@ from functools import cache
 
 from pynori_core.keyvalue import IS_UNFIT
 
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.raft.types import Membership
 from pynori.errors import InvalidArgument, PynoriError, RequestTimeout
 from pynori.keyvalue.arguments import seconds_of
@@ -175,13 +176,22 @@ class Host:
         self._control.recovery.guard_old_files()
         self._control.flags_changed()
 
-    def guard_for(self, wait_ms: float) -> None:
-        """Start the recovery guards, because the machine has rebooted. After `wait_ms` the files are trusted anyway.
+    def guard_after_reboot(self) -> None:
+        """Start the recovery guards, because the machine has rebooted.
 
         The placement must be current: it says whom to ask.
         """
-        self._control.recovery.guard_after_reboot(wait_ms)
+        self._control.recovery.guard_after_reboot()
         self._control.flags_changed()
+
+    @property
+    def is_guarded_after_reboot(self) -> bool:
+        return self._control.recovery.cause is Cause.REBOOT
+
+    def trust_files(self) -> None:
+        """End the guards that a reboot has begun, although some replicas have not reported."""
+        if not self._control.is_closed:
+            self._control.recovery.trust_files()
 
     def after_last_guard(self, callback: Callable[[], None]) -> None:
         """Call back when all recovery guards have ended, and their effects are durable."""

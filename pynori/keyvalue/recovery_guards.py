@@ -60,13 +60,19 @@ class RecoveryGuards:
         self._named: set[int] = set()  # shards for which a peer's report lists this node as a member
         self._waiting_for_end: list[Callable[[], None]] = []  # see `after_last_guard`
 
-    def guard_after_reboot(self, wait_ms: float) -> None:
-        """Guard all shards, and trust the files after `wait_ms` at the latest. Guards that are running stay."""
+    def guard_after_reboot(self) -> None:
+        """Guard all shards until they have caught up, or `trust_files` is called. Guards that are running stay."""
         if self.guards:
             return
         self.cause = Cause.REBOOT
-        trust_files_at = self._node.loop.time() + wait_ms / 1_000
-        self._guard_all_shards(lambda guard: guard.begin_after_reboot(trust_files_at))
+        self._guard_all_shards(VoteGuard.begin_after_reboot)
+
+    def trust_files(self) -> None:
+        """End the guards that a reboot has begun."""
+        if self.cause is Cause.REBOOT:
+            for guard in self.guards.values():
+                guard.trust_files()
+            self.sweep()
 
     def guard_old_files(self) -> None:
         """Store that the files are old, and guard all shards until they have caught up."""
@@ -123,7 +129,7 @@ class RecoveryGuards:
         for shard, guard in self.guards.items():
             if self._has_lost(shard):
                 was_silent = guard.is_silent
-                guard.advance(node.id, self._members(shard), node.loop.time())
+                guard.advance(node.id, self._members(shard))
                 if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
                     if was_silent:  # the lost files may have had later terms than any running node knows of
                         known_term = max(guard.floor.term, self._known_term(shard))
@@ -278,7 +284,7 @@ class RecoveryGuards:
 
     def _advance(self, shards: list[int], now_s: int = 0) -> None:
         """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
-        node, placement, now = self._node, self._node.placement, self._node.loop.time()
+        node, placement = self._node, self._node.placement
         # While this node may be waiting for lost files, it also stays silent in new shards: puts to them would be lost
         # if the old folder is put back. The service calls `Host.refuse_writes` once it sees `waits_for_files`. From
         # then on the new shards may end their silence, so that callers are told why their puts fail.
@@ -290,7 +296,7 @@ class RecoveryGuards:
                 guard.forget_removed(placement.nodes)
             is_held = holds_new_shards and not self._replaces_lost_shards and shard not in self._earlier_shards
             if not (is_held or self.has_lost_majority(shard)):
-                guard.advance(node.id, self._members(shard), now)
+                guard.advance(node.id, self._members(shard))
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
                 self._roles.end_silence(group, self._forgotten_term(group, guard, now_s))

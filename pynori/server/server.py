@@ -417,6 +417,7 @@ class Server:
         self.url = self.settings.public_url or url
         self.tcp_url = tcp_url
         self.state.announced(self.url)
+        self.claim.note_membership()
         self.nodes.announced()
         self.sharding.announced()
         self.strong.announced()

@@ -194,19 +194,20 @@ def test_restarts_and_reboots_keep_the_ids(tmp_path: Path, monkeypatch: pytest.M
     run(tmp_path, steps, **QUICK)
 
 
-def test_a_reboot_beside_a_dead_node_ends_with_a_new_id_and_a_vote(
+def test_a_reboot_that_nobody_vouches_for_ends_with_a_new_id_and_waits_to_vote(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def steps(cluster: Cluster) -> None:
         a, b, c = await group(cluster)
         await settled([a, b, c], written := await put(c, "first"))
         old_id = database(c).id
-        await cluster.stop(a)
         await cluster.stop(c)
+        await cluster.stop(a)
         monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "another boot")
         monkeypatch.setattr(limits, "REBOOT_PEERS_WAIT_MS", 100)
-        monkeypatch.setattr(limits, "REBOOT_VOTE_WAIT_MS", 300)
         await start(cluster, c)
+        await until(lambda: ids(c) == written)
+        assert c.state.recovery.resume_voting()
         await until(lambda: ids(c) == written and c.state.leader_tag and told(c) == [Severity.HINT])
         assert database(c).id != old_id
 

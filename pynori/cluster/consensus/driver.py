@@ -691,7 +691,7 @@ class Driver:
         guard, node = self.guard, self._node
         if not guard.is_active:
             return
-        has_ended = guard.advance(self.node_id, node.membership.all_voters(), self._loop.time())
+        has_ended = guard.advance(self.node_id, node.membership.all_voters())
         if guard.floor is not None:
             # As a candidate of an earlier term it would vote for itself where it may have voted for another.
             self._skip_to_term(guard.floor.term)

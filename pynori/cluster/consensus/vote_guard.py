@@ -35,7 +35,7 @@ _ACKNOWLEDGEMENTS = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE
 class Stage(Enum):
     """How far a guard has come. It has a floor exactly while it is CATCHING_UP or CAUGHT_UP."""
 
-    OFF = auto()  # It has not begun, or it was lifted by an operator or by the end of its wait.
+    OFF = auto()  # It has not begun, or it was lifted by an operator or because a running node vouches.
     SILENT = auto()
     CATCHING_UP = auto()
     CAUGHT_UP = auto()
@@ -45,7 +45,7 @@ class Cause(Enum):
     """Why a guard has begun."""
 
     NONE = auto()  # It has not begun.
-    REBOOT = auto()  # The files may be a snapshot. They are trusted after a wait, even if nobody has confirmed them.
+    REBOOT = auto()  # The files may be a snapshot. `trust_files` ends the guard too. Time alone never does.
     OLD_FILES = auto()  # The files are known to be old. Only catching up or an operator ends the guard.
 
 
@@ -77,7 +77,7 @@ class VoteGuard:
         self.trusts_reports = True  # False if most voters are known to have forgotten their promises
         self._log = log
         self._stall_s = stall_s
-        self._trust_files_at = math.inf  # when the wait after a reboot ends
+        self._is_trusted = False  # see `trust_files`
         self._next_read_at = -math.inf  # when the leader may be asked for a floor again
         self._reports: dict[int, Floor] = {}  # by raft id, the highest term and log that a peer has reported
         self._voters: dict[int, Set[int]] = {}  # by raft id, the voters that a node has named
@@ -85,30 +85,30 @@ class VoteGuard:
 
     # ------------------------------------------------------------ beginning and end
 
-    def begin_after_reboot(self, trust_files_at: float) -> None:
-        """Guard the node until it has caught up, but no longer than until `trust_files_at`."""
-        self._begin(Cause.REBOOT, trust_files_at)
+    def begin_after_reboot(self) -> None:
+        """Guard the node until it has caught up, or its files are trusted."""
+        self._begin(Cause.REBOOT)
 
     def begin_for_old_files(self) -> None:
-        """Guard the node until it has caught up, however long that takes."""
-        self._begin(Cause.OLD_FILES, math.inf)
+        """Guard the node until it has caught up."""
+        self._begin(Cause.OLD_FILES)
 
     def take_over(self, earlier: VoteGuard) -> None:
-        """Begin with the cause and the deadline of the guard that this one replaces, if that one is active."""
+        """Continue the guard that this one replaces, if that one is active."""
         if earlier.is_active:
-            self._begin(earlier.cause, earlier._trust_files_at)
+            self._begin(earlier.cause)
+            self._is_trusted = earlier._is_trusted
 
-    def _begin(self, cause: Cause, trust_files_at: float) -> None:
+    def _begin(self, cause: Cause) -> None:
         if not self.is_active:
             self.stage = Stage.SILENT
             self.floor = None
         self.cause = cause
-        self._trust_files_at = trust_files_at
+        self._is_trusted = False
 
-    def shorten_wait(self, trust_files_at: float) -> None:
-        """End the wait after a reboot at this time at the latest. Files that are known to be old get no deadline."""
-        if self.cause is Cause.REBOOT:
-            self._trust_files_at = min(self._trust_files_at, trust_files_at)
+    def trust_files(self) -> None:
+        """Let the next `advance` end a guard that a reboot has begun. Files that are known to be old stay guarded."""
+        self._is_trusted = self.cause is Cause.REBOOT
 
     def end(self) -> None:
         """Lift the guard, and trust the files as they are."""
@@ -182,7 +182,7 @@ class VoteGuard:
         assert self.floor is not None
         self.floor = Floor(term, self.floor.log)
 
-    def advance(self, own_id: int, voters: Set[int], now: float) -> bool:
+    def advance(self, own_id: int, voters: Set[int]) -> bool:
         """Enter the next stages if they are due, and return whether the guard has just stopped being active."""
         if not self.is_active:
             return False
@@ -190,7 +190,7 @@ class VoteGuard:
             self._take_floor_from_reports(own_id, voters)
         if self.floor is not None and self._end_of_log() >= self.floor.log:
             self.stage = Stage.CAUGHT_UP
-        elif now >= self._trust_files_at:
+        elif self._is_trusted:
             self.end()
         return not self.is_active
 

@@ -1,4 +1,4 @@
-"""Lets a voter that has kept running vouch for the files of one that has rebooted, while a third is absent.
+"""Lets a node that has kept running vouch for the files of one that has rebooted, while a third is absent.
 
 The guard after a reboot waits for the absent voter, because the node may have booted from an image that lacks promises
 made to that voter. An image from after the voter has left lacks none. So whoever loses a voter has the cluster commit
@@ -6,7 +6,7 @@ an empty entry, the *mark* of that absence, and names it in its hellos until the
 mark are from after the voter has left.
 
 This cannot see a voter that has returned while the vouching node was cut off. The rebooted node therefore skips terms,
-as after a power cut, so that a rollback is noticed when that voter returns again.
+so that a rollback is noticed when that voter returns again.
 """
 
 from __future__ import annotations
@@ -15,29 +15,31 @@ import asyncio
 from collections.abc import Set
 from contextlib import suppress
 
-from pynori.cluster.model import strong
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import PynoriError
 from pynori.runtime.scheduling.tasks import Tasks
 
 Mark = tuple[int, int, int]  # the raft id of an absent voter, and the term and index that a log must reach
 
-_ATTEMPTS = 3  # The absent voter may have been the leader.
-_RETRY_S = 0.5
-_VOTERS_MIN = 3  # Fewer commit nothing while one is absent.
+_RETRY_S = 0.1  # The absent voter may have been the leader.
 
 
 class Absences:
     """The marks that this node has had committed, and those that its peers have named."""
 
-    def __init__(self, node: LocalNode, tasks: Tasks) -> None:
+    def __init__(self, node: LocalNode) -> None:
         self.log_at_start = (0, 0)  # the term and index of the last entry that this node's files had
         self._node = node
-        self._tasks = tasks
+        self._tasks = Tasks()
+        self._is_closed = False
         self._contact_counts: dict[int, int] = {}  # by raft id. A mark counts only if there was no contact meanwhile.
         self._marks: dict[int, Mark] = {}
         self._heard: set[int] = set()  # the peers that have called since the start
         self._vouched: set[int] = set()  # the absent voters whose marks were in this node's files
+
+    async def close(self) -> None:
+        self._is_closed = True
+        await self._tasks.cancel()
 
     def marks(self) -> list[Mark]:
         """Return the marks of the voters with which this node has no channel in either direction."""
@@ -45,11 +47,9 @@ class Absences:
         return [mark for node_id, mark in self._marks.items() if calls_from(node_id) is None]
 
     def note_channel(self, node_id: int, is_open: bool) -> None:
-        """Note that the channel to a node was opened or lost. Only strong databases make a mark worth its entry."""
+        """Note that the channel to a node was opened or lost. A watcher counts too, since it may have replicas."""
         self._note_contact(node_id)
-        voters = self._node.driver.membership.voters
-        is_needed = len(voters) >= _VOTERS_MIN and strong.GROUP_COUNT in self._node.tables["cluster"]
-        if not is_open and is_needed and node_id in voters:
+        if not is_open and not self._is_closed and node_id in self._node.driver.membership.members():
             self._tasks.start("mark of an absence", self._mark(node_id, self._contact_counts[node_id]))
 
     def _note_contact(self, node_id: int) -> None:
@@ -57,14 +57,18 @@ class Absences:
         self._marks.pop(node_id, None)
 
     async def _mark(self, node_id: int, contact_count: int) -> None:
-        driver = self._node.driver
-        for _ in range(_ATTEMPTS):
-            with suppress(PynoriError):  # Without a majority, this node cannot vouch.
-                index, _ = await driver.propose("cluster.mark", {})
-                _, term, _ = driver.position
-                if self._contact_counts[node_id] == contact_count:
-                    self._marks[node_id] = (node_id, term, index)
+        """Have a mark committed, for as long as the node is absent. Without one, a reboot needs an operator."""
+        while self._contact_counts[node_id] == contact_count:
+            driver = self._node.driver
+            if node_id not in driver.membership.members():
                 return
+            if driver.leader_id not in (0, node_id) and not driver.is_cut_off:
+                with suppress(PynoriError):
+                    index, _ = await driver.propose("cluster.mark", {})
+                    _, term, _ = driver.position
+                    if self._contact_counts[node_id] == contact_count:
+                        self._marks[node_id] = (node_id, term, index)
+                    return
             await asyncio.sleep(_RETRY_S)
 
     def hear(self, peer_id: int, marks: list[Mark]) -> None:

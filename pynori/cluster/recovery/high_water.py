@@ -29,9 +29,12 @@ class HighWater:
 
     __slots__ = ("_key", "_noted_position", "_offsets")
 
-    def __init__(self, folder: Path, owner: str) -> None:
-        """`owner` tells apart stores that use one folder in turn, such as a database and a later one of its name."""
-        name = os.fsencode(folder.absolute()) + b"\0" + owner.encode()
+    def __init__(self, folder: Path, owner: str, is_for_all_copies: bool = False) -> None:
+        """`owner` tells apart stores that use one folder in turn, such as a database and a later one of its name.
+
+        With `is_for_all_copies`, the owner alone names the mark, so the copies of a folder on this machine share it.
+        """
+        name = (b"" if is_for_all_copies else os.fsencode(folder.absolute())) + b"\0" + owner.encode()
         self._key = int.from_bytes(hashlib.blake2b(name, digest_size=8).digest())
         first_slot = self._key % _SLOTS
         second_slot = self._key // _SLOTS % _SLOTS

@@ -5,18 +5,20 @@ is current. A node therefore takes a higher *incarnation* when it begins to take
 Its peers store the highest that they have seen, and name it in each hello. Files with a lower one are *superseded*.
 
 A copy votes only after a majority of the others has confirmed it. Any later majority includes one of those nodes, whose
-hello arrives before any of its messages.
+hello arrives before any of its messages. The machine counts as one more peer, for a majority that was left behind.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.model import topology
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.errors import BadRequest
@@ -35,12 +37,13 @@ class _Hello(msgspec.Struct):
 class Incarnations:
     """Those of this node and of its peers. A node whose files were never copied has 0."""
 
-    def __init__(self, node: LocalNode, notebook: PeerNotebook, rand: Rand) -> None:
+    def __init__(self, node: LocalNode, notebook: PeerNotebook, rand: Rand, folder: Path | None) -> None:
         self.superseded_count = 0  # how often this process has learnt that its files are superseded
         self.on_superseded: Callable[[], None] = lambda: None
         self._node = node
         self._notebook = notebook
         self._rand = rand
+        self._folder = folder  # None in memory
         self._running: dict[int, int] = {}  # by raft id, the incarnation of the files on which a peer has last called
         self._latest: dict[int, int] = {}  # by the raft id of this node, its highest incarnation that a peer has named
 
@@ -52,7 +55,30 @@ class Incarnations:
         driver = self._node.driver
         if driver.guard.cause is Cause.OLD_FILES:
             self._note(driver.node_id, self._highest_own + 1 + self._rand.below(_STEP_MAX))
+            self._tell_machine()
             driver.transport.renew_hellos()
+
+    def check_machine(self) -> bool:
+        """Return whether a later incarnation of this node has run on this machine. Call it once, at the start."""
+        driver = self._node.driver
+        if driver.is_alone:
+            self._tell_machine()  # It may run on any copy, and these files are now the ones that count.
+            return False
+        high_water = self._high_water()
+        seen = (high_water and high_water.read()) or 0
+        if seen <= self._highest_own:
+            return False
+        self._latest = {driver.node_id: seen}
+        self.superseded_count += 1
+        return True
+
+    def _tell_machine(self) -> None:
+        if (high_water := self._high_water()) is not None and (self._highest_own or high_water.read()):
+            high_water.note(self._highest_own)
+
+    def _high_water(self) -> HighWater | None:
+        owner = f"{self._node.topology_id}/{self._node.driver.node_id}/incarnation"
+        return None if self._folder is None else HighWater(self._folder, owner, is_for_all_copies=True)
 
     def check_own(self, hello: dict[str, Any]) -> None:
         """Begin the recovery guard if a caller has met a later incarnation of this node. Raises BadRequest."""

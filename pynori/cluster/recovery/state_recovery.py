@@ -1,7 +1,7 @@
 """What the cluster's state does with the verdict on its files: it keeps the node from voting while they may be old.
 
 At the start, the verdict decides whether the recovery guard of Raft begins (`consensus/vote_guard.py`). While the node
-runs, this module passes the hellos of its peers to that guard, shortens the guard after a power cut, and leaves the
+runs, this module passes the hellos of its peers to that guard, ends it when a running node vouches, and leaves the
 evidence for the next start.
 
 Invariant: the folder is not marked as current while the guard is active. A restart therefore does not lift the guard.
@@ -10,7 +10,7 @@ Invariant: the folder is not marked as current while the guard is active. A rest
 from __future__ import annotations
 
 import asyncio
-import math
+from collections.abc import Set
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +31,6 @@ from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
-from pynori.cluster.recovery.power_cuts import PowerCut
 from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -45,7 +44,6 @@ class _PeerHello(msgspec.Struct):
     id: int  # its raft id
     log: tuple[int, int, int]  # its term, and the term and index of its last entry
     voters: set[int]  # the raft ids of the nodes that vote or are to be promoted, as far as it knows
-    rebooted: bool = False  # its `has_just_rebooted`
     absent: list[Mark] = []
 
 
@@ -68,15 +66,16 @@ class StateRecovery:
         self._folder_lock = asyncio.Lock()  # held while the mark or the notes are written
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
+        self._trusts_power_cuts = trusts_power_cuts  # the setting
+        self._was_resumed = False  # by an operator. That also counts for the stores that open later.
         self._named_voters: set[int] = set()  # by the peers, since old files may lack some
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
         self.only_voter = OnlyVoterCheck(node, folder)
         self.copy_hold = CopyHold(folder)
-        self.power_cut = PowerCut(trusts_power_cuts)
-        self.absences = Absences(node, tasks)
+        self.absences = Absences(node)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
-        self.incarnations = Incarnations(node, self.peers, rand)
+        self.incarnations = Incarnations(node, self.peers, rand, folder)
 
     # ------------------------------------------------------------ the verdict
 
@@ -96,16 +95,19 @@ class StateRecovery:
             evidence = of_promises
             position = driver.promise_count
         self._age = assess_files(evidence, position)
+        if self.incarnations.check_machine():
+            self._age = FileAge.OLD
         self.origin = evidence.mark.origin
         self.conversions.renew()
         self.only_voter.load()
         await self.copy_hold.start(self.origin is Origin.COPIED and self._has_tasks(), driver.membership.members())
 
-        if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
+        is_accepted = self._age is FileAge.REBOOTED and self._trusts_power_cuts
+        if driver.is_alone or is_accepted or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
         elif self._age is FileAge.REBOOTED:
-            driver.guard.begin_after_reboot(_now() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
-        elif evidence.proves_rollback(position):
+            driver.guard.begin_after_reboot()
+        elif evidence.proves_rollback(position) or self.incarnations.superseded_count:
             # A reboot would erase the high-water mark, so the folder's mark gets the proof too.
             driver.guard.begin_for_old_files()
             self.record_guard_change()
@@ -185,7 +187,7 @@ class StateRecovery:
         return self.only_voter.compare_timelines(hello)
 
     def hear_hello(self, hello: dict[str, Any]) -> None:
-        """Tell the guard how far a peer's log reaches, and note whether the peer has rebooted too."""
+        """Tell the guard how far a peer's log reaches, and trust the files if the peer vouches for them."""
         try:
             peer = msgspec.convert(hello, _PeerHello)
         except msgspec.ValidationError:
@@ -200,41 +202,38 @@ class StateRecovery:
         guard.hear(peer.id, term, (last_term, last_index))
         guard.hear_voters(peer.id, peer.voters)
         self._named_voters |= peer.voters
-        if peer.rebooted and self.has_just_rebooted():
-            self._note_common_reboot(peer.id)
         self.absences.hear(peer.id, peer.absent)
-        self._trust_files_if_vouched()
+        if self._is_vouched_for(self._node.driver.membership.voters | self._named_voters | guard.awaited_ids):
+            guard.trust_files()
 
-    def _trust_files_if_vouched(self) -> None:
-        driver = self._node.driver
-        other_voters = (driver.membership.voters | self._named_voters) - {driver.node_id}
-        if self._age is FileAge.REBOOTED and self.absences.is_vouched_for(other_voters):
-            self.power_cut.note_vouched(_now())
-            driver.guard.shorten_wait(self.power_cut.trust_files_at)
+    def _is_vouched_for(self, node_ids: Set[int]) -> bool:
+        return self._age is FileAge.REBOOTED and self.absences.is_vouched_for(node_ids - {self._node.driver.node_id})
 
-    def has_just_rebooted(self) -> bool:
-        """Return whether the machine has rebooted, nothing proves a rollback, and no leader has been seen since."""
-        driver = self._node.driver
-        if self._age is not FileAge.REBOOTED or driver.guard.cause is Cause.OLD_FILES:
-            return False
-        return not driver.leaders.has_any
+    @property
+    def trusts_rebooted_files(self) -> bool:
+        """Whether the other stores of this node may go on after a reboot, without the nodes that are absent.
 
-    def _note_common_reboot(self, peer_id: int) -> None:
-        driver = self._node.driver
-        self.power_cut.note_reboot(peer_id, driver.node_id, driver.membership.voters, _now())
-        driver.guard.shorten_wait(self.power_cut.trust_files_at)
-
-    def power_cut_wait_ms(self) -> float:
-        """Return how much longer the stores of this node wait for missing nodes after a power cut, or once vouched for.
-
-        The result is infinite if that rule does not apply: no power cut is assumed, no node is missing, or the files
-        are known to be old.
+        Watchers have replicas too, so somebody must vouch for their absence as well.
         """
-        if self._node.driver.guard.cause is Cause.OLD_FILES or not self._node.away():
-            return math.inf
-        return max(0.0, self.power_cut.trust_files_at - _now()) * 1_000
+        if self._was_resumed:
+            return True
+        if self._node.driver.guard.cause is Cause.OLD_FILES:
+            return False
+        if self._trusts_power_cuts:
+            return True
+        node_ids = {node["id"] for node in topology.nodes(self._node.topology).values()}
+        return bool(self._node.away()) and self._is_vouched_for(node_ids | self._named_voters)
 
     # ------------------------------------------------------------ for operators
+
+    def resume_voting(self) -> bool:
+        """Go on without the absent nodes, and return whether the cluster's state was waiting for them.
+
+        The guards that a reboot has given the other stores end too. Raises OperationFailed.
+        """
+        was_waiting = self.only_voter.accept_files()
+        self._was_resumed = True
+        return self._node.driver.resume_voting() or was_waiting
 
     def problems(self) -> list[Problem]:
         """Return what is wrong because the files of this node, or of another one, are or may be an old copy."""
@@ -256,7 +255,8 @@ class StateRecovery:
         if driver.guard.is_active:
             effect = "does not vote until it has caught up with a leader or with all other members"
             text = f"this node {self._describe_cause()}, and {effect}"
-            advice = "Start the other nodes. If one is lost for good, run: pynori cluster resume-voting"
+            absent = f"node {', '.join(away)}" if (away := self._node.away()) else "the other nodes"
+            advice = f"Start {absent}. To go on without, run for each waiting node: pynori cluster resume-voting"
             if not driver.guard.trusts_reports:
                 advice = "Most members run on such files. To give up later writes, run: pynori cluster resume-voting"
             if self.incarnations.superseded_count:

@@ -144,7 +144,7 @@ class ClusterState(Replica):
         probe_ms: int = limits.SWIM_PERIOD_MS,
         key: Key | None = None,
         operation_ms: int = limits.PROPOSAL_WAIT_MS,
-        trusts_power_cuts: bool = True,
+        trusts_power_cuts: bool = False,
     ) -> ClusterState:
         """Open the state in `directory`, and create it if it is missing. With None, the state is kept in memory."""
         try:
@@ -164,7 +164,7 @@ class ClusterState(Replica):
         probe_ms: int = limits.SWIM_PERIOD_MS,
         directory: Path | None = None,
         operation_ms: int = limits.PROPOSAL_WAIT_MS,
-        trusts_power_cuts: bool = True,
+        trusts_power_cuts: bool = False,
     ) -> ClusterState:
         """Start from an open store whose folder is `directory`. The returned state owns the store, and closes it."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
@@ -176,6 +176,7 @@ class ClusterState(Replica):
         return state
 
     async def close(self) -> None:
+        await self.recovery.absences.close()
         await self._tasks.finish()
         self.gossip.end()
         await self.driver.close()
@@ -270,7 +271,6 @@ class ClusterState(Replica):
             "url": self.url,
             "log": self.driver.position,
             "voters": self._voters(),
-            "rebooted": self.recovery.has_just_rebooted(),
             "absent": self.recovery.absences.marks(),
             "held": self.recovery.copy_hold.is_active,
             **self.recovery.only_voter.hello_fields(),

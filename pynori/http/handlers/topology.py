@@ -119,7 +119,7 @@ async def add_node(request: Request) -> Response:
     """Add the node at an address to the cluster."""
     tag = request.text("tag") or None
     url = request.required("url")
-    request.server.claim.refuse_own_cluster()
+    request.server.claim.refuse_other_nodes()
     await request.server.nodes.add(url, tag, request.flag("watcher"))
     return Response(204)
 
@@ -182,8 +182,9 @@ async def demote_node(request: Request) -> Response:
 async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
-    was_abstaining = server.state.recovery.only_voter.accept_files()
-    was_abstaining |= server.state.driver.resume_voting()  # before the shards, which need a cluster that has a leader
+    was_abstaining = server.strong.host is not None and server.strong.host.is_guarded_after_reboot
+    was_abstaining |= server.state.recovery.resume_voting()  # before the shards, which need a cluster with a leader
+    was_abstaining |= server.claim.forget_membership()
     warning = ""
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())

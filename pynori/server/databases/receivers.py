@@ -110,7 +110,7 @@ class Receivers:
             ahead, silent = await self._ask_once(database, record, asked)
             if age is FileAge.UNWITNESSED and len(silent) < len(asked):
                 return Comparison(ahead, missing=[])  # One witness is enough.
-            if age is FileAge.REBOOTED and self._is_lost_to_power_cut(silent):
+            if age is FileAge.REBOOTED and self._are_excused(silent):
                 await forks.note_trust(database, (receiver.name for receiver in silent))
                 return Comparison(ahead, missing=[])  # They are checked when they return.
             if ahead or not silent or loop.time() >= deadline:
@@ -129,9 +129,9 @@ class Receivers:
             return self._skipped_until.get(receiver.name, 0) <= asyncio.get_running_loop().time()
         return True
 
-    def _is_lost_to_power_cut(self, silent: list[Destination]) -> bool:
-        """Return whether the wait after a power cut is over, and these receivers are all on nodes that are down."""
-        if self._state.recovery.power_cut_wait_ms() > 0:
+    def _are_excused(self, silent: list[Destination]) -> bool:
+        """Return whether the node trusts its files after a reboot, and these receivers are on nodes that are down."""
+        if not self._state.recovery.trusts_rebooted_files or not self._state.away():
             return False
         return {receiver.name for receiver in silent} <= set(self._state.away())
 

@@ -53,7 +53,6 @@ class Surroundings:
     rand: Rand
     directory: Path | None  # of all the node's shards; None: they are in memory
     key: Key | None
-    started_ms: float  # when the node started
 
     @property
     def shard_count(self) -> int:
@@ -133,7 +132,7 @@ class Hosting:
             await disk.close()
             raise
         hosting._was_used |= was_used
-        hosting.recovery.start(age, around.started_ms)
+        hosting.recovery.start(age)
         hosting.reports.start()
         hosting.update_host_from_cluster_state()
         return hosting

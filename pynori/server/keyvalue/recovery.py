@@ -18,7 +18,6 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from pynori import limits
 from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.recovery.file_age import FileAge, assess_closed_files, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import write_mark
@@ -104,18 +103,16 @@ class ShardRecovery:
         self._tasks = Tasks()
         self._cause_in_state = Cause.NONE  # why the cluster's state was guarded at the last `follow_cluster_state`
 
-    def start(self, age: FileAge, node_started_ms: float) -> None:
+    def start(self, age: FileAge) -> None:
         """Guard the shards of a host that has just opened, if its files may be old."""
         if age is FileAge.OLD:
             log.warn("shards", "the files of the shards were copied or lost; each shard votes when it has caught up")
             self._host.guard_until_caught_up()
             self._host.engine.after_sync(self._forget_old_copy)
         elif age is FileAge.REBOOTED:
-            # The time for which the cluster's state has waited counts too.
-            waited_ms = self._clock.monotonic_ms() - node_started_ms
-            wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._state.recovery.power_cut_wait_ms())
-            self._host.guard_for(max(0.0, wait_ms))  # Also a guard that ends at once makes the shards skip terms.
+            self._host.guard_after_reboot()
             self._host.after_last_guard(self._mark_folder)
+            self._follow_trust()
 
     async def close(self) -> None:
         """Wait for a mark that is being written, so that the next opening of the folder reads a whole one."""
@@ -131,11 +128,16 @@ class ShardRecovery:
                 forget_old_copy(self._folder.parent)
 
     def follow_cluster_state(self) -> None:
-        """Guard the shards when the cluster's state turns out to be old, since they share its data directory."""
+        """Adopt what the cluster's state has learnt of the data directory: that it is old, or may be trusted."""
         cause = self._state.driver.guard.active_cause
         if cause is Cause.OLD_FILES and self._cause_in_state is not Cause.OLD_FILES:
             self._host.guard_until_caught_up()
         self._cause_in_state = cause
+        self._follow_trust()
+
+    def _follow_trust(self) -> None:
+        if self._host.is_guarded_after_reboot and self._state.recovery.trusts_rebooted_files:
+            self._host.trust_files()
 
     # ------------------------------------------------------------ for operators
 

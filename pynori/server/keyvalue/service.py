@@ -71,9 +71,7 @@ class KvService(Service):
         self.table = ShardTable(state)
         views = Views(self.table, settings)
         key = None if ring is None else ring.system
-        self._around = Surroundings(
-            state, self.table, views, settings, clock, rand, directory, key, clock.monotonic_ms()
-        )
+        self._around = Surroundings(state, self.table, views, settings, clock, rand, directory, key)
         self._claim = claim
         self._hosting: Hosting | None = None
         self._address = ""  # of gRPC, once the server listens there
@@ -160,12 +158,15 @@ class KvService(Service):
             raise Forbidden(f"node {hello.get('node')} was removed from the cluster")
         if self._hosting is None or self._hosting.is_outdated:
             raise Unavailable("the shards of this node are not open yet")
-        if self._superseded_count != self._state.recovery.incarnations.superseded_count:
-            self._superseded_count = self._state.recovery.incarnations.superseded_count
-            self._hosting.host.guard_until_caught_up()
+        self._guard_if_superseded(self._hosting)
         if self._superseded_count and self._state.driver.guard.is_silent:  # The shards follow the cluster's state.
             raise Unavailable("this node's files are an old copy, and it has not caught up with its cluster yet")
         return self._hosting.links.accept(hello)
+
+    def _guard_if_superseded(self, hosting: Hosting) -> None:
+        if self._superseded_count != self._state.recovery.incarnations.superseded_count:
+            self._superseded_count = self._state.recovery.incarnations.superseded_count
+            hosting.host.guard_until_caught_up()
 
     @property
     def folder(self) -> Path | None:
@@ -301,6 +302,7 @@ class KvService(Service):
                 return
             try:
                 self._hosting = await Hosting.open(self._around)
+                self._guard_if_superseded(self._hosting)
                 self._failure = None
                 self._writes_refused = ""
             except (PynoriError, EngineError, OSError) as error:

@@ -53,6 +53,7 @@ class ClusterService(Service):
 
     async def open(self) -> None:
         await self._claim.load()
+        self._state.listen_to_nodes(self._claim.note_membership)
 
     async def run(self) -> None:
         await asyncio.gather(self._expire_values(), self._yield_lead(), self._claim.run())

@@ -23,7 +23,7 @@ from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
 from pynori.cluster.state.questions import ask_node, serve_question
-from pynori.errors import OperationFailed, PynoriError
+from pynori.errors import OperationFailed, PynoriError, Unavailable
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
@@ -60,11 +60,20 @@ class Seeds(Service):
         self._obstacle = ""  # Why this node cannot join. It is set only after SEED_PATIENCE_MS.
         self._adding = asyncio.Lock()  # two at once would get the same tag
         self._tasks = Tasks()
+        state.records.register_creation_check(self._refuse_own_cluster)
 
     def _has_cluster(self) -> bool:
         tables = self._state.tables
         has_data = bool(tables["records"]) or keyvalue.LAYOUT in tables["cluster"]
         return has_data or len(topology.nodes(self._state.topology)) > 1
+
+    def _refuse_own_cluster(self) -> None:
+        """Raise Unavailable while this node seeks. A database would make it a cluster of its own."""
+        if self._is_seeking and not self._has_cluster():
+            raise Unavailable(f"{self._describe_search()}. Start all seed nodes, or correct Cluster.SeedNodes.")
+
+    def _describe_search(self) -> str:
+        return f"this node has not joined the cluster of its seed nodes: {self._obstacle or 'it has just started'}"
 
     def is_ready(self) -> bool:
         return self.is_settled
@@ -72,7 +81,7 @@ class Seeds(Service):
     def problems(self) -> list[Problem]:
         if self.is_settled:
             return []
-        text = f"this node has not joined the cluster of its seed nodes: {self._obstacle or 'it has just started'}"
+        text = self._describe_search()
         return [Problem("seeds", text, "Start all seed nodes, or correct Cluster.SeedNodes." if self._obstacle else "")]
 
     async def stop(self) -> None:

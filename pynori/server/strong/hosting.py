@@ -110,7 +110,7 @@ class Hosting:
         except BaseException:
             await disk.close()
             raise
-        hosting.recovery.start(age, around.started_ms)
+        hosting.recovery.start(age)
         hosting.follow_nodes()
         hosting._tasks.start("voters of the strong databases", hosting._voter_reports.run())
         return hosting

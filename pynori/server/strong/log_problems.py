@@ -22,11 +22,9 @@ def problems_of_logs(host: Host, table: GroupTable, state: ClusterState) -> list
     by_group: dict[int, Problem] = {}
     for number in summary.in_doubt:
         text = "this node's log may be old or lost, so it does not vote until it has heard from all other voters"
-        by_group[number] = Problem(
-            "strong-logs",
-            text,
-            "Start them. If one is lost and the database has no majority, run: pynori database recover",
-        )
+        command = "pynori cluster resume-voting" if host.is_guarded_after_reboot else "pynori database recover"
+        advice = f"Start them. If one is lost and the database has no majority, run: {command}"
+        by_group[number] = Problem("strong-logs", text, advice)
     own_ids = [state.driver.node_id]
     for number, entry in table.entries.items():
         is_only_voter = entry.get("joined") == own_ids and number not in table.unsettled

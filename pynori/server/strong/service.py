@@ -55,9 +55,7 @@ class StrongService(Service):
         self.table = GroupTable(state)
         self.hosting: Hosting | None = None
         self._state = state
-        self._around = Surroundings(
-            state, self.table, self.sequences, settings, clock, directory, key, clock.monotonic_ms(), set()
-        )
+        self._around = Surroundings(state, self.table, self.sequences, settings, clock, directory, key, set())
         self._around.earlier_groups.update(self.table.entries)
         self._node_id = state.driver.node_id
         self._guarded_groups: set[int] = set()  # see `_forgotten_groups`

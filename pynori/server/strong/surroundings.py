@@ -27,5 +27,4 @@ class Surroundings:
     clock: Clock
     directory: Path | None  # None: the logs are in memory
     key: Key | None
-    started_ms: float  # when the node started
     earlier_groups: set[int]  # in which an earlier process of this node may have voted

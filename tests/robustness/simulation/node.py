@@ -52,7 +52,7 @@ class Node:
 
     def __init__(
         self, name: str, directory: Path, time: Time, network: Network, chance: random.Random,
-        note: Callable[[str, str], None], observe: Callable[[Node], None], has_snapshots: bool = False,
+        note: Callable[[str, str], None], observe: Callable[[Node], None], trusts_power_cuts: bool = False,
         watches_space: bool = False,
     ) -> None:  # fmt: skip
         self.name = name
@@ -72,7 +72,7 @@ class Node:
             allowed_users=("*",),  # Simulated sockets have no owner.
             data_dir=directory / name / "data",
             server_url=f"http://{name}:8080",
-            trust_power_cuts=not has_snapshots,
+            trust_power_cuts=trusts_power_cuts,
             **SETTINGS | ({"disk_free_refuse_megabytes": 1} if watches_space else {}),
         )
         self._listener: Listener | None = None

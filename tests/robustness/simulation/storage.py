@@ -456,9 +456,9 @@ def _disk_usage(folder: Path) -> SimpleNamespace:
 class _HighWater:
     """Replaces HighWater with a number in memory, which survives the process but not a reboot of the machine."""
 
-    def __init__(self, folder: Path, owner: str) -> None:
+    def __init__(self, folder: Path, owner: str, is_for_all_copies: bool = False) -> None:
         storage = _place(str(folder))[0]
-        self._numbers, self._key = storage.high_water, (storage.boots, folder, owner)
+        self._numbers, self._key = storage.high_water, (storage.boots, Path() if is_for_all_copies else folder, owner)
 
     def read(self) -> int | None:
         return self._numbers.get(self._key)
@@ -545,6 +545,8 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.recovery.state_recovery.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.conversion_marks.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.only_voter.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.incarnations.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.claims.HighWater", _HighWater),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.upgrade.documents.DocumentStore", _Stores),

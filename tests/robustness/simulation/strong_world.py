@@ -231,18 +231,11 @@ class StrongWorld(World):
             self._again(2.0, float("inf"), self.operator.tidy_up)
         if "hang" in self.plan.armed:  # a channel has yet to time out
             self._go_on(self.time.now + 1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
-        self._until("all is well", lambda: not self._not_well(), QUIET_S + self._vote_wait_s(), self._not_well)
+        self._until("all is well", lambda: not self._not_well(), QUIET_S, self._not_well)
         self.result.healed_s = self.time.now - began
         for act in ("note", "patch transfer", "read everything"):
             self._require(act)
         self._until("all is well again", lambda: not self._not_well(), QUIET_S, self._not_well)
-
-    def _vote_wait_s(self) -> float:
-        """Return how long a rebooted node may wait in vain for the report of a voter that was emptied or removed."""
-        emptied = self.operator.emptied.values()
-        has_rebooted = any(node.storage.boots for node in self.nodes if node not in emptied)
-        lacks_voter = self.plan.mishap or any(node.is_up and not node.is_member for node in self.nodes)
-        return limits.REBOOT_VOTE_WAIT_MS / 1_000 if lacks_voter and has_rebooted else 0.0
 
     # ---- the judge
 

@@ -92,7 +92,8 @@ class World:
             chance,
             self.note,
             observe,
-            has_snapshots="old copy" in self.plan.armed,
+            # A rebooted node would wait for a voter that never returns, and nobody here runs `resume-voting`.
+            trusts_power_cuts="old copy" not in self.plan.armed and bool(self.plan.mishap or self.plan.is_operated),
             watches_space="full disk" in self.plan.armed,
         )
 

@@ -245,6 +245,42 @@ def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path
     run(tmp_path, steps)
 
 
+def test_an_emptied_member_that_no_peer_reaches_acknowledges_nothing(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        emptied, *_ = nodes = await cluster.of(3)
+        await emptied.put(KEYS)
+        await asyncio.gather(*map(cluster.stop, nodes))
+        shutil.rmtree(emptied.directory)
+        for _ in range(2):
+            await cluster.start(emptied)
+            assert {"lost-state", "shards-claimed"} <= set(emptied.problems())
+            with pytest.raises(Unavailable, match="may have lost its data directory"):
+                await emptied.put(KEYS)
+            with pytest.raises(OperationFailed, match="resume-voting"):
+                await emptied.server.databases.create({"DatabaseName": "db"}, 1)
+            await cluster.stop(emptied)
+        await cluster.start(emptied)
+        assert await emptied.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
+        await until(emptied.kv.is_ready)
+        assert await emptied.get(KEYS) == {}
+
+    run(tmp_path, steps)
+
+
+def test_a_node_that_has_not_found_its_seeds_creates_no_database(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        seed = await cluster.add()
+        seed_url = seed.listener.address.host_and_port
+        await cluster.stop(seed)
+        node = await cluster.add(seed_nodes=(seed_url,))
+        with pytest.raises(Unavailable, match="has not joined the cluster of its seed nodes"):
+            await node.server.databases.create({"DatabaseName": "db"}, 1)
+        await cluster.start(seed)
+        await until(lambda: node.state.topology_id and node.state.topology_id == seed.state.topology_id)
+
+    run(tmp_path, steps)
+
+
 @pytest.mark.parametrize("is_replaced", (False, True))
 def test_an_emptied_member_without_keys_founds_no_cluster(tmp_path: Path, is_replaced: bool) -> None:
     async def steps(cluster: Cluster) -> None:

@@ -198,7 +198,8 @@ def test_a_second_recovery_continues_above_the_terms_of_a_power_cut(tmp_path, lo
         await until(lambda: len(a.kv.table.nodes) == 2)
         await settled(a)
         for node in (a, c):
-            node.kv.hosting().host.guard_for(0.0)  # as at the end of the wait after a power cut
+            node.kv.hosting().host.guard_after_reboot()
+            node.kv.hosting().host.trust_files()  # as an operator does after a power cut
         _, version, fencing_token = await asyncio.to_thread(remember, a)
         await until(lambda: all(entry["term"] >= version.term - SHORT_GAP for entry in a.kv.table.started.values()))
         if loses_files:

@@ -1,11 +1,10 @@
-"""After a power cut, two nodes of three serve documents and keys soon and rewrite nothing, but notice a rollback.
+"""After a power cut, two nodes of three that are told to go on rewrite nothing, but notice a rollback.
 
 In a rollback, a node's files are replaced by an older copy. A database that notices this takes a new id, so an
 unchanged id shows that its files were trusted.
 """
 
 import asyncio
-import math
 import shutil
 from types import SimpleNamespace
 
@@ -30,7 +29,6 @@ from tests.waiting import until
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
-    monkeypatch.setattr(limits, "POWER_CUT_WAIT_MS", 500)
     monkeypatch.setattr(limits, "REBOOT_PEERS_WAIT_MS", 120_000)
 
 
@@ -38,6 +36,12 @@ def reboot_machines(monkeypatch):
     """Make nodes that start from now on see a reboot: a new boot id, and no high-water marks left in memory."""
     monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "another boot")
     monkeypatch.setattr(HighWater, "read", lambda _: None)
+
+
+def go_on(*nodes):
+    """Do what `pynori cluster resume-voting` does on nodes that wait after a reboot."""
+    for node in nodes:
+        assert node.state.recovery.resume_voting()
 
 
 def id_at(node):
@@ -65,6 +69,7 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
         reboot_machines(monkeypatch)
         await cluster.start(a)
         await cluster.start(b)
+        go_on(a, b)
         await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag, 60)
         await until(lambda: a.kv.is_ready() and b.kv.is_ready(), 60)
         assert await b.get(keys) == keys
@@ -107,7 +112,7 @@ def test_a_restart_does_not_lift_the_guards_that_a_reboot_has_given_the_shards(t
     in_process.run(tmp_path, steps)
 
 
-def test_nodes_that_trust_no_power_cut_wait_for_the_missing_one(tmp_path, monkeypatch):
+def test_rebooted_nodes_wait_for_the_missing_one(tmp_path, monkeypatch):
     """The other two wait for it, and warn once they stop waiting."""
 
     async def steps(cluster):
@@ -118,7 +123,7 @@ def test_nodes_that_trust_no_power_cut_wait_for_the_missing_one(tmp_path, monkey
         await asyncio.gather(a.start(), b.start())
         await until(lambda: a.state.driver.transport.calls_from(b.state.driver.node_id))
         await until(lambda: a.state.away() == ["C"] and a.server.databases.files.copies.checking)
-        assert a.state.recovery.power_cut_wait_ms() == math.inf and health.ready(a.server)[0] == 503
+        assert not a.state.recovery.trusts_rebooted_files and health.ready(a.server)[0] == 503
         assert "decisions have stopped" in await command(a, "cluster", "status")
 
         await asyncio.gather(a.stop(), b.stop())
@@ -127,7 +132,21 @@ def test_nodes_that_trust_no_power_cut_wait_for_the_missing_one(tmp_path, monkey
         await until(lambda: all("Node C may have later" in str(node.server.databases.problems()) for node in (a, b)))
         assert a.state.driver.resume_voting() and a.state.driver.term > UNCONFIRMED_TERMS
 
-    run(tmp_path, steps, trust_power_cuts=False)
+    run(tmp_path, steps)
+
+
+def test_nodes_that_trust_power_cuts_wait_for_nobody(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await with_a_document(cluster)
+        ids = [id_at(a), id_at(b)]
+        await cluster.stop(c)
+        await asyncio.gather(a.stop(), b.stop())
+        reboot_machines(monkeypatch)
+        await asyncio.gather(a.start(), b.start())
+        await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag)
+        assert [id_at(a), id_at(b)] == ids
+
+    run(tmp_path, steps, trust_power_cuts=True)
 
 
 def test_a_restart_keeps_the_proof_of_a_rollback_that_the_disk_has_refused_to_store(tmp_path, monkeypatch):
@@ -159,6 +178,7 @@ def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monk
         monkeypatch.setattr(new_ids, "disk_usage", lambda path: SimpleNamespace(free=1_000))
         cluster.nodes.append(b)
         await asyncio.gather(a.start(), b.start())
+        go_on(a, b)
         await until(lambda: "needs a new id" in b.server.databases.failures().get("db", ""), 60)
         monkeypatch.setattr(new_ids, "disk_usage", shutil.disk_usage)
         await until(lambda: stored(b, "later"), 60)
@@ -190,6 +210,7 @@ def test_a_rollback_that_only_a_dead_node_knows_of_is_found_when_that_returns(tm
         reboot_machines(monkeypatch)
         cluster.nodes.append(b)
         await asyncio.gather(a.start(), b.start())
+        go_on(a, b)
         await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag)
         await a.state.driver.read_barrier()
         await write(b, new, a)
@@ -231,6 +252,7 @@ def test_keys_that_a_hidden_rollback_has_lost_are_reported_when_their_node_retur
         await roll_back(cluster, b, copy)
         reboot_machines(monkeypatch)
         await cluster.start(a, b)
+        go_on(a, b)
         await until(lambda: a.kv.is_ready() and b.kv.is_ready())
         for _ in range(new_count):
             await a.put({b"key": b"new"})
