@@ -3,7 +3,7 @@
 Any instance can thus serve a request for the whole database. `Database.submit` hands `ShardInstance` the batches that
 cannot go straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A
 batch for one other shard is forwarded. A batch for several is split into *parts*, one for each shard, and written by a
-two-phase commit, which `strong/` adds. The `serve_` methods respond to the calls of other shards.
+two-phase commit (`strong/`). The `serve_` methods respond to the calls of other shards.
 
 `ShardInstance` also decides whether the instance may serve at all (`admit`). One reason why it may not is a *fence*:
 just before a resharding replaces a shard, the shard holds requests back, so that its successors can get its last
@@ -13,59 +13,71 @@ writes. A write that meets a fence waits, and then goes to the shards that have 
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractAsyncContextManager, closing, suppress
-from dataclasses import dataclass
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
-from pynori_core.documents import Applied, Batch, CommandResult, DocumentSnapshot, id_bucket, stays_within
+from pynori_core.documents import Applied, Batch, CommandResult, id_bucket, key_of, stays_within
+from pynori_core.writer import blocking_lock, copy_batch, encode_lock, has_extension_checks
 
 from pynori import limits
-from pynori.cluster.model.sharding import Buckets, Shard, ShardMap, State, bitmap
+from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.locks import Lock
 from pynori.documents.number_search import OneShard
 from pynori.documents.numbers import has_prefix, last_taken
-from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
+from pynori.documents.other_shards import Fetched, Holds
 from pynori.documents.script_extensions import SHARD_ANSWERS, answer
-from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, UnknownOutcome, with_our_errors
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseNotRelevant,
+    Overloaded,
+    PynoriError,
+    ShardMoved,
+    Unavailable,
+    UnknownOutcome,
+    with_our_errors,
+)
 from pynori.letters import to_lower
 from pynori.runtime.net.calls import Streamed
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand
 from pynori.sharding import departures, inherited_receipts
 from pynori.sharding.contents import copy_contents
 from pynori.sharding.copy_guard import CopyGuard
 from pynori.sharding.cuts import Pause
+from pynori.sharding.fetches import ASK_MOMENT_CALL, MomentSource, fetched_in_order, read_documents
 from pynori.sharding.imports import Imports
 from pynori.sharding.parts import Part, Split, has_many_new_ids, records_of
-from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.shards import Instance, Shards
+from pynori.sharding.strong.conditions import Condition, Conditions
+from pynori.sharding.strong.coordinator import Coordinator, Terms
+from pynori.sharding.strong.fences import FENCE_BODY, fence_name, has_later_fence
+from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Intent, cut_name
+from pynori.sharding.strong.participant import Participant
+from pynori.sharding.strong.resolver import Resolver
 from pynori.sharding.surveys import Confirm, PendingBatch
 
 Result = TypeVar("Result")
 
-# The result of a fetch ends once it exceeds this size, and the caller then asks for the rest.
-FETCH_SIZE_BYTES: Final = 8 * limits.MIB
-FETCH_IDS_MAX: Final = 1_024
 READERS_MAX: Final = 4
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
 LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 COORDINATE_CALL: Final = "coordinate"
-FETCH_MOMENT_CALL: Final = "fetch from moment"
-ASK_MOMENT_CALL: Final = "question at moment"
+_CUT_BODY: Final = encode_lock(is_closure=True)
 
 
 class Replaced(Exception):
     """A batch has commands for this very instance, such as a receipt, which can no longer be written with the rest."""
 
 
-class ShardInstance(ABC):
+class ShardInstance:
     """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
 
     def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
@@ -91,6 +103,15 @@ class ShardInstance(ABC):
         self._awaits_log = shard.awaits_log
         self._is_sharded = True
         self._is_closed = False
+        self.notes = AgreedNotes(database)
+        self._tasks = Tasks()
+        self._since = 0  # the raft index of the shard's state
+        self._participant = Participant(
+            database, self.notes, Conditions(database, self.notes, self._own, shards.network), rand
+        )
+        start = partial(self._tasks.start, "abort a batch")
+        self._coordinator = Coordinator(database, shard, shards, self.notes, self._participant, rand, start)
+        self._resolver = Resolver(database, shards, self.notes, self._participant, self._coordinator, self._tasks)
 
     # ---- the state of the group
 
@@ -103,6 +124,12 @@ class ShardInstance(ABC):
             self._database.precedence.end_transactions()
         if shard.state is State.RETIRED:
             self._buckets = None
+        self._since = since
+        self.notes.follow(shard.has_log)
+        self._is_fenced = shard.state is State.FENCED
+        if not (self._is_fenced or shard.has_log):  # With a log, the record is published before the fence.
+            with suppress(PynoriError):  # A database reports its own failure.
+                self._is_fenced = has_later_fence(self.notes, shard.group_id, since)
 
     def end_sharding(self) -> None:
         """Stop routing writes, because the conversion of this database to shards was cancelled.
@@ -113,9 +140,23 @@ class ShardInstance(ABC):
         self._is_fenced = False
 
     @property
-    @abstractmethod
     def intent_count(self) -> int:
         """The number of parts that are prepared and not yet applied."""
+        return len(self.notes.lock_names())
+
+    async def agree_on_fence(self, prepare: Callable[[int], Awaitable[None]]) -> int | None:
+        """Raise the fence that the cluster asks for, and return its raft index once no batch needs this group.
+
+        `prepare` gets that index before the documents stop changing.
+        """
+        since = self._since
+        if not self._is_fenced or self.shard.members[0] != self._own.node:
+            return None
+        if not self.notes.read(LOCKS, fence_name(self.shard.group_id, since)):
+            await prepare(since)
+            await self.notes.write(LOCKS, fence_name(self.shard.group_id, since), FENCE_BODY)
+        await self._resolver.erase_delivered()
+        return None if self.notes.lock_names() or self.notes.names(DECISIONS) else since
 
     @property
     def is_writing(self) -> bool:
@@ -139,16 +180,42 @@ class ShardInstance(ABC):
             reason = self.unfinished_upgrade or "it needs all of its nodes to compare their copies"
             raise ShardMoved(f"{self.shard.title} is being made strong: {reason}. See /health.")
 
-    @abstractmethod
-    def pause_batches(self) -> AbstractAsyncContextManager[Pause]:
+    @asynccontextmanager
+    async def pause_batches(self) -> AsyncIterator[Pause]:
         """Return a context in which the shard takes no new part of a batch over several shards."""
+        name = cut_name(self._own.node, self._rand.random_bytes(16))
 
-    @abstractmethod
+        async def finish_parts() -> None:
+            await self.notes.write(LOCKS, name, _CUT_BODY)
+            await self.wait_for_batches(None)
+
+        def confirm() -> None:
+            self.admit()
+            if not self.notes.read(LOCKS, name):
+                raise ShardMoved(f"{self.shard.title} has waited too long for the snapshots of the other shards")
+
+        self._coordinator.running.add(name)
+        try:
+            yield Pause(finish_parts, confirm)
+        finally:
+            self._coordinator.running.discard(name)
+            self._tasks.start("end a cut", self._end_pause(name))
+
+    async def _end_pause(self, name: bytes) -> None:
+        with suppress(PynoriError):  # The resolver of any member does it later.
+            await self.notes.write(LOCKS, name, b"")
+
     async def run(self, on_look: Callable[[], None]) -> None:
         """Finish the batches that failures interrupt, until cancelled. `on_look` is called a few times per second."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if self.shard.is_current and not self.is_leaving:
+                with suppress(PynoriError):
+                    await self._resolver.look(self.shards.preferred_node(self.shard) == self._own.node)
+            on_look()
 
     def problems(self) -> list[Problem]:
-        return self._copy_guard.problems()
+        return self._resolver.problems() + self._copy_guard.problems()
 
     async def close(self) -> None:
         self._is_closed = True
@@ -158,6 +225,7 @@ class ShardInstance(ABC):
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
         self._readers.shutdown(wait=False)
+        await self._tasks.cancel()
 
     def _run_uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
         """Run `work` as a task that goes on to its end, even if the caller is cancelled."""
@@ -187,9 +255,11 @@ class ShardInstance(ABC):
 
     # ---- writes
 
-    @abstractmethod
     def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
-        """Return whether a batch may go straight to the writer."""
+        """A batch that may meet a lock has to be kept, so that it can be submitted again. Only the writer can tell."""
+        if self._is_closed:
+            return stays_within(batch, None)
+        return not self.notes.may_have_locks() and self._can_go_to_writer(batch, is_accepted)
 
     def _can_go_to_writer(self, batch: Batch, is_accepted: bool) -> bool:
         """Return whether a batch needs no routing, and meets no lock in this instance's memory."""
@@ -199,9 +269,20 @@ class ShardInstance(ABC):
         return not self._locks or self._locks.blocker_of(Lock(batch), is_accepted) is None
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
-        return self._run_uninterrupted(self._write(batch, is_accepted, skips_validation))
+        """A batch of this shard goes to the writer at once, and so keeps its place unless it meets a lock."""
+        is_ready = not self._is_closed and self._can_go_to_writer(batch, is_accepted)
+        if not is_ready or not (skips_validation or self._database.admission.validate_if_quick(batch)):
+            return self._run_uninterrupted(self._write(batch, is_accepted, skips_validation))
+        admission = self._database.admission
+        if skips_validation or is_accepted or admission.has_schemas:
+            first_attempt = self._database.submit_here(copy_batch(batch), is_accepted)
+        else:  # The writer refuses it if a commit that this member lacks brings a schema.
+            first_attempt = admission.enqueue(copy_batch(batch), is_accepted, skips_validation=False)
+        return self._run_uninterrupted(self._write_if_locked(first_attempt, batch, is_accepted))
 
     async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
+        if not skips_validation and not self.is_leaving and not stays_within(batch, None):
+            await self.notes.catch_up()  # This member validates for all shards, so it needs the latest schemas.
         if not skips_validation:
             await self._database.admission.validate(batch)
         return await self._retrying(partial(self._route, batch, is_accepted))
@@ -219,9 +300,31 @@ class ShardInstance(ABC):
         await self._database.admission.validate(batch)
         return await self._retrying(partial(self._route_confirmed, batch, confirm))
 
-    @abstractmethod
     async def _route_confirmed(self, batch: Batch, confirm: Confirm) -> list[CommandResult]:
         """Write a batch by a two-phase commit of this instance, even if it has only one part."""
+        await self.wait_for_locks(batch, False)
+        return await self._route_with(batch, Terms(confirm=confirm))
+
+    async def _route_with(self, batch: Batch, terms: Terms) -> list[CommandResult]:
+        if not self._can_be_home:
+            raise Replaced
+        return await self._write_as_home(batch, self._split(batch), terms)
+
+    def _split(self, batch: Batch) -> Split:
+        return Split(batch, self.shards.map, self.shard.group_id if self._can_be_home else "", self._rand)
+
+    @property
+    def _can_be_home(self) -> bool:
+        return self._is_sharded and self.shard.state is not State.RETIRED and not self.is_leaving
+
+    async def _write_as_home(self, batch: Batch, split: Split, terms: Terms) -> list[CommandResult]:
+        self.admit()
+        if not split.foreign and terms.confirm is None and terms.condition is None:
+            return await self._commit_past_locks(batch, terms.is_accepted)
+        if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
+            await self.notes.catch_up()
+            raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
+        return await self._coordinator.write(batch, split, terms, self._lock_deadline())
 
     async def finish_writes(self, wait_s: float) -> None:
         """Wait a while for the writes that this instance has taken so far."""
@@ -237,13 +340,33 @@ class ShardInstance(ABC):
         except Replaced:
             raise ShardMoved(f"{self.shard.title} has been replaced, or is moving to another node") from None
 
-    @abstractmethod
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         """Write a batch here, on one other shard, or on several, depending on the shards that own its ids."""
+        if stays_within(batch, None) or not self._is_sharded:
+            await self.wait_for_locks(batch, is_accepted)
+            return await self._commit_past_locks(batch, is_accepted)
+        if self._is_closed:
+            self._refuse_if_leaving()
+        split = self._split(batch)
+        if has_extension_checks(batch):  # Another shard compares those only under a lock.
+            if not self._can_be_home:
+                raise Replaced
+        elif not split.own and len(split.foreign) == 1:
+            return await self._write_elsewhere(batch, split)
+        if not self._can_be_home:
+            return await self._hand_on(batch, split)
+        await self.wait_for_locks(batch, is_accepted)
+        return await self._write_as_home(batch, split, Terms(is_accepted))
 
-    @abstractmethod
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         """Write a batch of this shard's documents as soon as nothing locks them. Raises ShardMoved."""
+        await self.wait_for_locks(batch, is_accepted)
+        self.admit()
+        return await self._commit_past_locks(batch, is_accepted)
+
+    def _commit_past_locks(self, batch: Batch, is_accepted: bool) -> Awaitable[list[CommandResult]]:
+        submit = self._database.submit_here
+        return self.notes.past_locks(lambda: submit(copy_batch(batch), is_accepted), self._lock_deadline())
 
     async def _write_elsewhere(self, batch: Batch, split: Split) -> list[CommandResult]:
         """Forward a batch whose commands all belong to one other shard."""
@@ -263,15 +386,33 @@ class ShardInstance(ABC):
 
     async def write_frame(self, batch: Batch, submit: Callable[[Batch], Awaitable[Applied]]) -> Applied:
         await self.wait_for_locks(batch, is_accepted=True)
-        return await submit(batch)
+        return await self.notes.past_locks(lambda: submit(copy_batch(batch)), self._lock_deadline())
+
+    async def _write_if_locked(
+        self, first_attempt: Awaitable[list[CommandResult]], batch: Batch, is_accepted: bool
+    ) -> list[CommandResult]:
+        try:
+            return await first_attempt
+        except Overloaded as error:
+            if not blocking_lock(error):
+                raise
+        return await self._write(batch, is_accepted, skips_validation=True)
+
+    def submit_if(
+        self, batch: Batch, condition: Condition, confirm: Confirm | None
+    ) -> asyncio.Future[list[CommandResult]]:
+        """Write a validated batch if the cluster changes its compare-exchange values."""
+        terms = Terms(confirm=confirm, condition=condition)
+        return self._run_uninterrupted(self._retrying(partial(self._route_with, batch, terms)))
 
     async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
         if self._locks:
             await self._locks.wait_until_free(Lock(batch), self._lock_deadline(), is_accepted)
 
-    @abstractmethod
     async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
         """Return when the batches have ended that lock a document, or any, and may be dated up to `timestamp`."""
+        await self.notes.catch_up()
+        await self.wait_for_batches(None if id is None else [id])
 
     def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
         return self._copy_guard.claim_room(size_bytes)
@@ -285,13 +426,25 @@ class ShardInstance(ABC):
 
     # ---- reads
 
-    @abstractmethod
     def pending_batches(self) -> list[PendingBatch]:
         """Return the batches that have locks in this shard now."""
+        notes = self.notes
+        if not notes.may_have_locks():
+            return []
+        deadline = self._lock_deadline()
+        return [
+            PendingBatch(name, partial(notes.read_changes, name), partial(notes.wait_for_release, name, deadline))
+            for name in notes.lock_names()
+        ]
 
-    @abstractmethod
-    async def wait_for_batches(self, ids: Iterable[str]) -> None:
-        """Return when the batches over several shards have ended that now lock one of some documents."""
+    async def wait_for_batches(self, ids: Iterable[str] | None) -> None:
+        """Return when the batches have ended that now lock one of some documents, or with None any."""
+        if not self.notes.may_have_locks():
+            return
+        deadline = self._lock_deadline()
+        keys = None if ids is None else [key_of(id) for id in ids if 0 < len(id.encode()) <= limits.ID_SIZE_BYTES_MAX]
+        for name in self.notes.lock_names(keys):
+            await self.notes.wait_for_release(name, deadline)
 
     @property
     def holds(self) -> Holds:
@@ -346,10 +499,37 @@ class ShardInstance(ABC):
         with closing(self._database.snapshot()) as snapshot:
             return read_chunk(snapshot, Content(digest, size_bytes), number)
 
-    def serve_fetch(self, ids: list[str], has_json: bool) -> list[Fetched] | Awaitable[list[Fetched]]:
+    async def serve_fetch(self, ids: list[str], has_json: bool) -> list[Fetched]:
+        await self.wait_for_batches(ids)
         if len(ids) > limits.LOOP_ITEMS_MAX or self._database.cold_reads.are_likely:
-            return self.read_in_thread(self._read, ids, has_json)
+            return await self.read_in_thread(self._read, ids, has_json)
         return self._read(ids, has_json)
+
+    def serve_prepare(self, id: bytes, sent_intent: Any, wait_s: float | None) -> Awaitable[int]:
+        deadline = None if wait_s is None else self._loop.time() + wait_s
+        return self._run_uninterrupted(self._prepare(id, msgspec.convert(sent_intent, Intent), deadline))
+
+    async def _prepare(self, id: bytes, intent: Intent, deadline: float | None) -> int:
+        assert intent.part is not None
+        contents = intent.part.contents()
+        try:
+            with self._database.contents.held(contents):
+                await copy_contents(self._database, self.shards, intent.coordinator, contents)
+                return await self._participant.prepare(id, intent, deadline)
+        except Unavailable as error:  # The lock may be taken, so no other member must get the part under this id.
+            raise ShardMoved(error.message) from error
+
+    def serve_apply(self, id: bytes, timestamp: int, is_late: bool = True) -> Awaitable[list[bytes] | None]:
+        return self._run_uninterrupted(self._participant.apply(id, timestamp, is_late))
+
+    def serve_drop(self, id: bytes) -> Awaitable[None]:
+        return self._run_uninterrupted(self._participant.drop(id))
+
+    def serve_settle(self, id: bytes) -> Awaitable[int]:
+        return self._run_uninterrupted(self._participant.settle(id))
+
+    def serve_is_running(self, id: bytes) -> bool:
+        return id in self._coordinator.running
 
     def read_in_thread(self, read: Callable[..., Result], *arguments: Any) -> Awaitable[Result]:
         """Run a read for which a thread of another shard may be waiting."""
@@ -387,90 +567,6 @@ class ShardInstance(ABC):
 
     def serve_last_taken(self, prefix: str, suffix: str, low: int, high: int) -> Awaitable[int | None]:
         return self.read_in_thread(last_taken, OneShard(self._database, self.holds), prefix, suffix, low, high)
-
-
-def read_documents(snapshot: DocumentSnapshot, ids: list[str], has_json: bool) -> list[Fetched]:
-    """Read the documents in order, and stop early once they exceed FETCH_SIZE_BYTES."""
-    documents: list[Fetched] = []
-    size_bytes = 0
-    for id in ids:
-        documents.append(document := read_for_neighbour(snapshot, id, has_json))
-        size_bytes += getattr(document, "size_bytes", 0)
-        if size_bytes > FETCH_SIZE_BYTES:
-            break
-    return documents
-
-
-class DocumentSource(Protocol):
-    """A way to fetch documents that is bound to one map, and raises ShardMoved when that is outdated."""
-
-    map: ShardMap
-
-    def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
-        """Return the result of `read_documents` in a shard, as it arrives."""
-
-
-@dataclass(slots=True)
-class MomentSource:
-    """The documents of the moments that the shards hold under one id."""
-
-    shards: Shards
-    map: ShardMap
-    moment_id: str
-
-    def fetch(self, shard: Shard, ids: list[str]) -> Awaitable[Any]:
-        return self.shards.call(shard, FETCH_MOMENT_CALL, self.moment_id, ids)
-
-
-async def fetched_in_order(
-    shards: Shards, ids: Sequence[str], has_json: bool = True, source: DocumentSource | None = None
-) -> AsyncGenerator[Fetched, None]:
-    """Yield the document of each id from the shard that holds it. Raises ShardUnavailable.
-
-    All shards are asked at once, for a bounded number of ids. If the documents are large, a shard returns only the
-    first few, and is asked again for the rest.
-    """
-    for start in range(0, len(ids), FETCH_IDS_MAX):
-        wanted = ids[start : start + FETCH_IDS_MAX]
-        documents: dict[int, Fetched] = {}  # by position in `wanted`
-        for position in range(len(wanted)):
-            if position not in documents:
-                fetch = partial(_fetch_from, shards, wanted, position, documents, has_json, source)
-                await (shards.retrying(fetch) if source is None else fetch())
-            yield documents.pop(position)
-
-
-async def _fetch_from(
-    shards: Shards,
-    ids: Sequence[str],
-    first: int,
-    documents: dict[int, Fetched],
-    has_json: bool,
-    source: DocumentSource | None,
-) -> None:
-    """Fetch documents for `ids[first:]`, and add them to `documents` under their positions.
-
-    The shard of `ids[first]` is always asked. Another shard is asked only if `documents` has none of its results left,
-    which bounds the memory.
-    """
-    shard_map = shards.map if source is None else source.map
-    owners = {position: shard_map.shard_of(ids[position]) for position in range(first, len(ids))}
-    shards_with_results = {owners[position].number for position in documents} - {owners[first].number}
-    by_shard: dict[int, list[int]] = {}
-    for position, owner in owners.items():
-        if position not in documents and owner.number not in shards_with_results:
-            by_shard.setdefault(owner.number, []).append(position)
-
-    async def fetch(positions: list[int]) -> None:
-        owner = owners[positions[0]]
-        own_ids = [ids[position] for position in positions]
-        if source is None:
-            result = await shards.call(owner, "fetch", own_ids, has_json)
-        else:
-            result = await source.fetch(owner, own_ids)
-        documents.update(zip(positions, msgspec.convert(result, list[Fetched]), strict=False))
-
-    await together(map(fetch, by_shard.values()))
 
 
 def _is_in_bitmap(buckets: bytes | None, id: str) -> bool:

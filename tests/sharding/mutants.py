@@ -18,6 +18,10 @@ def strong(module: str, old: str, new: str, test: str) -> Mutant:
     return Mutant(f"pynori.sharding.strong.{module}", ((old, new),), test=f"{STRONG_RULES}::{test}")
 
 
+def of_instance(old: str, new: str, test: str) -> Mutant:
+    return Mutant("pynori.sharding.instance", ((old, new),), test=f"{STRONG_RULES}::{test}")
+
+
 MUTANTS = {
     "a decision does not need its lock": strong(
         "participant",
@@ -31,14 +35,12 @@ MUTANTS = {
         "pass",
         "test_a_transaction_that_is_settled_before_it_has_begun_starts_again",
     ),
-    "a load does not wait for locks": strong(
-        "instance",
+    "a load does not wait for locks": of_instance(
         "await self.notes.wait_for_release(name, deadline)",
         "pass",
         "test_a_load_waits_for_a_part_whose_batch_another_shard_shows",
     ),
-    "a fence does not wait for intents": strong(
-        "instance",
+    "a fence does not wait for intents": of_instance(
         "None if self.notes.lock_names() or self.notes.names(DECISIONS) else since",
         "since",
         "test_a_shard_is_not_replaced_while_it_has_a_part",

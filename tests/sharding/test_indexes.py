@@ -10,7 +10,7 @@ from pynori_core.index import IndexStore
 from pynori.errors import Unavailable
 from pynori.indexes.group_parts import PartWriter, static_parts
 from pynori.server.parts.sharding.indexes import ShardIndexes
-from pynori.sharding.strong.instance import StrongShard
+from pynori.sharding.instance import ShardInstance
 from tests.sharding.databases import Refused
 from tests.waiting import wait_until
 
@@ -151,7 +151,7 @@ def test_an_automatic_index_is_unused_only_if_all_members_tell_a_serving_shard_s
         return unused_on_b_ms if member.node == "B" else 20
 
     shard = SimpleNamespace(name="db$0", group_id="id", members=["A", "B"], is_current=is_current)
-    instance = StrongShard.__new__(StrongShard)
+    instance = ShardInstance.__new__(ShardInstance)
     instance.shard = shard
     instance.shards = SimpleNamespace(map=SimpleNamespace(shards=[shard]), network=SimpleNamespace(send=send))
     others = ShardIndexes(SimpleNamespace(neighbours=instance), print)

@@ -32,7 +32,8 @@ from pynori.http.core.stream import read_whole
 from pynori.http.handlers.transactions import compute, patience_of
 from pynori.queries.serializable import COMMIT_MS, ROUNDS_MAX, collection_read_by, confirm_query, request_in
 from pynori.server.sharding import isolation, precedence
-from pynori.sharding.instance import ShardInstance, fetched_in_order
+from pynori.sharding.fetches import fetched_in_order
+from pynori.sharding.instance import ShardInstance
 from pynori.sharding.queries.shard_context import queried_shards
 from pynori.sharding.shards import together
 from pynori.sharding.surveys import Confirm, Survey

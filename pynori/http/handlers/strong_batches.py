@@ -46,8 +46,8 @@ from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.save_waits import Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.runtime.scheduling import gil
+from pynori.sharding.instance import ShardInstance
 from pynori.sharding.strong.conditions import Condition
-from pynori.sharding.strong.instance import StrongShard
 from pynori.strong.member import Member
 
 _GUARDS_AT_ONCE: Final = 256  # far below the number of commands that may wait for the cluster
@@ -197,7 +197,7 @@ class _StrongBatch:
             raise ConsistencyChanged(f"the database '{self._opened.name}' is being converted. Try again.")
         return instance.member
 
-    async def _write_on_shards(self, shard: StrongShard, batch: Batch, condition: bytes) -> list[CommandResult]:
+    async def _write_on_shards(self, shard: ShardInstance, batch: Batch, condition: bytes) -> list[CommandResult]:
         values = Condition(condition)
         write = partial(shard.submit_if, batch, values) if condition else partial(shard.submit_confirmed, batch)
         if not self._opened.database.precedence.entries:

@@ -31,7 +31,7 @@ from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.leases import Lease
 from pynori.server.sharding.read_cuts import HOLD_CALL, ReadCut
-from pynori.sharding.instance import ASK_MOMENT_CALL, FETCH_MOMENT_CALL, read_documents
+from pynori.sharding.fetches import ASK_MOMENT_CALL, FETCH_MOMENT_CALL, read_documents
 from pynori.sharding.queries.shard_context import shards_of_cut
 
 RELEASE_CALL: Final = "release moment"

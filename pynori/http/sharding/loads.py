@@ -47,7 +47,7 @@ from pynori.queries.results.includes import ids_at
 from pynori.rql.ast import split_path
 from pynori.runtime.scheduling import gil
 from pynori.server.sharding.read_cuts import ReadCut
-from pynori.sharding.instance import DocumentSource, MomentSource, fetched_in_order
+from pynori.sharding.fetches import DocumentSource, MomentSource, fetched_in_order
 from pynori.sharding.queries.members import held_extensions
 from pynori.sharding.queries.page import Closable
 

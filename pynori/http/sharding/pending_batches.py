@@ -17,7 +17,7 @@ from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.queries.serializable import collection_read_by
 from pynori.server.sharding.isolation import wait_for_changes
-from pynori.sharding.strong.instance import StrongShard
+from pynori.sharding.instance import ShardInstance
 
 _LISTS: Final = ("/queries", "/docs")  # how the paths end that read documents without naming them
 
@@ -38,7 +38,7 @@ def read_after_batches(run: Handler, request: Request) -> Reply:
     return _read_later(shard, run, request)
 
 
-async def _read_later(shard: StrongShard, run: Handler, request: Request) -> Answer:
+async def _read_later(shard: ShardInstance, run: Handler, request: Request) -> Answer:
     """Wait for the batches that lock what a request reads, since other shards may already show their parts.
 
     Includes may name any document. Only a load that is addressed to the shard itself has them here.

@@ -26,7 +26,6 @@ from pynori.server.databases.open_databases import OpenDatabases
 from pynori.sharding import inherited_receipts
 from pynori.sharding.instance import COORDINATE_CALL, ShardInstance
 from pynori.sharding.strong import calls
-from pynori.sharding.strong.instance import StrongShard
 
 Handler = Callable[..., Any]
 
@@ -138,7 +137,7 @@ class ShardCalls:
         return _as_sent(result)
 
 
-async def _run_after_barrier(instance: StrongShard, run: Callable[[], Any]) -> Any:
+async def _run_after_barrier(instance: ShardInstance, run: Callable[[], Any]) -> Any:
     await instance.notes.catch_up()
     instance.admit()
     result = run()
@@ -171,11 +170,11 @@ def _of_instance(method: Handler) -> Handler:
 _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("write", ShardInstance.serve_write, Needs.ADMITTED),
     (COORDINATE_CALL, ShardInstance.serve_coordinate, Needs.ADMITTED),
-    (calls.PREPARE, StrongShard.serve_prepare, Needs.ADMITTED),
-    (calls.APPLY, StrongShard.serve_apply, Needs.OPEN),
-    (calls.DROP, StrongShard.serve_drop, Needs.OPEN),
-    (calls.SETTLE, StrongShard.serve_settle, Needs.OPEN),
-    (calls.IS_RUNNING, StrongShard.serve_is_running, Needs.OPEN),
+    (calls.PREPARE, ShardInstance.serve_prepare, Needs.ADMITTED),
+    (calls.APPLY, ShardInstance.serve_apply, Needs.OPEN),
+    (calls.DROP, ShardInstance.serve_drop, Needs.OPEN),
+    (calls.SETTLE, ShardInstance.serve_settle, Needs.OPEN),
+    (calls.IS_RUNNING, ShardInstance.serve_is_running, Needs.OPEN),
     ("copy pause", ShardInstance.serve_copy_pause, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("departures", ShardInstance.serve_departures, Needs.OPEN),

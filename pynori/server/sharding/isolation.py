@@ -22,8 +22,8 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.cuts import take_at_cut
 from pynori.server.sharding.leases import Lease
-from pynori.sharding.instance import read_documents
-from pynori.sharding.strong.instance import StrongShard
+from pynori.sharding.fetches import read_documents
+from pynori.sharding.instance import ShardInstance
 from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_changed_etags
 
 T = TypeVar("T")
@@ -138,7 +138,7 @@ class Isolation:
             snapshot.close()
 
 
-def instance_of(opened: OpenDatabase) -> StrongShard:
+def instance_of(opened: OpenDatabase) -> ShardInstance:
     if opened.shard.instance is None:
         raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     return opened.shard.instance

@@ -64,7 +64,7 @@ from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.kept_groups import GroupsSnapshot, KeptGroups, Responses
 from pynori.server.sharding.partial_results import Host, Question, Source, ask_all, check_size, fold, plan_of, rows_in
 from pynori.server.sharding.read_cuts import HeldCut, open_at_cut, scan_at_cut
-from pynori.sharding.instance import MomentSource
+from pynori.sharding.fetches import MomentSource
 from pynori.sharding.queries.members import call_for_series, included_extensions
 from pynori.sharding.queries.shard_context import context_ids, follows_references, queried_shards
 from pynori.sharding.shards import Instance, Shards

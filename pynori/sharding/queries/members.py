@@ -23,7 +23,7 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
 from pynori.queries.results.includes import check_included_count, included_member
 from pynori.queries.sharding.part import Members
-from pynori.sharding.instance import DocumentSource, MomentSource, fetched_in_order
+from pynori.sharding.fetches import DocumentSource, MomentSource, fetched_in_order
 from pynori.sharding.queries.page import encode_request
 from pynori.sharding.shards import Shards, together
 from pynori.text.filters import lower

@@ -40,7 +40,7 @@ from pynori.queries.sharding.part import (
 )
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.values import Values
-from pynori.sharding.instance import MomentSource
+from pynori.sharding.fetches import MomentSource
 from pynori.sharding.queries.cursors import Cursor, Match, Merge
 from pynori.sharding.queries.shard_context import context_ids, queried_shards
 from pynori.sharding.shards import Shards, together

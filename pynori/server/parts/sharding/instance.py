@@ -32,10 +32,9 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.base.operations import Operation
 from pynori.sharding.copy_guard import CopyGuard, CopySpace
-from pynori.sharding.instance import LOOK_S
+from pynori.sharding.instance import LOOK_S, ShardInstance
 from pynori.sharding.shards import Network, Shards
 from pynori.sharding.strong.fences import FenceLifter
-from pynori.sharding.strong.instance import StrongShard
 from pynori.upgrade.sharding import OldBatches
 
 RESPONSES_SIZE_BYTES: Final = 2 * MIB
@@ -61,7 +60,7 @@ class DatabaseShard(Part):
     """Attaches a `ShardInstance` to the database for as long as its record is a shard's."""
 
     def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
-        self.instance: StrongShard | None = None
+        self.instance: ShardInstance | None = None
         self.old_batches: OldBatches | None = None
         self.request_count = 0  # of the requests for the whole database that are running here
         self.filled_etag = 0  # Items up to this etag are known to be copies from a resharding's sources.
@@ -132,7 +131,7 @@ class DatabaseShard(Part):
         assert self._host is not None, "a server gives all of its databases a host"
         shards = Shards(self._host.network, sharding.plain_name(shard.name))
         guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
-        instance = StrongShard(self._database, shard, shards, self._host.rand, guard)
+        instance = ShardInstance(self._database, shard, shards, self._host.rand, guard)
         self.instance = self._database.neighbours = instance
         self._database.admission.enforce_locks(True)
         self._looking = self._tasks.start(f"batches of {shard.name}", instance.run(self._look))
@@ -211,14 +210,14 @@ class DatabaseShard(Part):
             await self.instance.close()
 
 
-async def _finish_old_batches(instance: StrongShard, old_batches: OldBatches) -> None:
+async def _finish_old_batches(instance: ShardInstance, old_batches: OldBatches) -> None:
     while old_batches.has_notes:
         await asyncio.sleep(LOOK_S)
         await old_batches.finish()
         _note_old_parts(instance, old_batches)
 
 
-def _note_old_parts(instance: StrongShard, old_batches: OldBatches) -> None:
+def _note_old_parts(instance: ShardInstance, old_batches: OldBatches) -> None:
     instance.unfinished_upgrade = "it has a part of a batch that has not ended" if old_batches.has_parts else ""
 
 

@@ -22,8 +22,8 @@ from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.strong.marks import has_seal_of
 from pynori.server.parts.strong.standing import is_of_sequence, is_source
+from pynori.sharding.instance import ShardInstance
 from pynori.sharding.strong.fences import FenceLifter
-from pynori.sharding.strong.instance import StrongShard
 from pynori.strong.host import Decision, MemberHost
 from pynori.strong.member import Member
 from pynori.strong.messages import Head, Pending, Report
@@ -170,10 +170,10 @@ class StrongInstance(Part, MemberHost):
         return host is not None and node is not None and host.is_held_back(node["id"])
 
     @property
-    def shard(self) -> StrongShard | None:
+    def shard(self) -> ShardInstance | None:
         """What connects this instance to the other shards, if it is one."""
         neighbours = self._database.neighbours
-        return neighbours if neighbours is not None and isinstance(neighbours, StrongShard) else None
+        return neighbours if neighbours is not None and isinstance(neighbours, ShardInstance) else None
 
     @property
     def hilo_tag(self) -> str:
