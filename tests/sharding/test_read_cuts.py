@@ -197,6 +197,9 @@ def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
         refusal = db.send("POST", "/queries", body)
         assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
         assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
+    for body in (query | brief_wait, facets | brief_wait):
+        timeout = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"}).json
+        assert (timeout["IsStale"], timeout["Results"]) == (True, [])
     for members, headers in (
         ({}, STALE),
         ({"AllowStale": True}, {}),
