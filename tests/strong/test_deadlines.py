@@ -71,8 +71,8 @@ def test_a_writer_that_offers_nothing_ends_its_writes_and_serves_again_later(tmp
     monkeypatch.setattr(stalls, "_LOOK_S", 0.02)
 
     async def steps(cluster):
-        (a,) = await cluster.of(1)
-        await create(a, "A", Settings=STRONG)
+        a, _ = await cluster.of(2)
+        await create(a, "AB", Settings=STRONG)
         opened = await opened_on(a)
         await opened.database.put("first", b"{}")
         member = opened.strong.member
