@@ -224,7 +224,7 @@ def _run_steps(
 
 
 def _resolve(result: asyncio.Future[int], outcome: int | Exception) -> None:
-    if result.cancelled():
+    if result.done():  # Its caller has gone, or has met its deadline.
         return
     if isinstance(outcome, Exception):
         result.set_exception(outcome)
