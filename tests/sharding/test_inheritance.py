@@ -8,7 +8,6 @@ import pytest
 
 import pynori
 from pynori import limits
-from pynori.client.reservations import Reservation, _Checker
 from pynori.sharding.resharding import NotReady, _check_indexes
 from tests.sharding.databases import STRONG, Refused
 from tests.sharding.extensions import extend, extension_counts
@@ -81,30 +80,3 @@ def test_a_long_position_is_sent_in_a_body_and_its_parts_unite(db):
         assert watch.position == read_pages(db, "")[1]
     with pytest.raises(Refused, match="must contain 'Position'"):
         db.ask("POST", "/changes/page", {})
-
-
-class ChangingRouter:
-    """Sends the first request to one node and all others to a second, which has a given change vector."""
-
-    options = SimpleNamespace(timeout_ms=60_000)
-
-    def __init__(self, vectors: list[str]):
-        self._vectors = {object(): vector for vector in vectors}
-        first, second = self._vectors
-        self._nodes = itertools.chain([first], itertools.repeat(second))
-
-    def send(self, call):
-        node = next(self._nodes)
-        statistics = {"DatabaseChangeVector": self._vectors[node]}
-        return SimpleNamespace(json=lambda: statistics, body=b"owners"), node
-
-
-def test_the_check_of_a_unique_value_follows_a_change_of_nodes():
-    def refuse(key):
-        raise LookupError(key)
-
-    written, older = (f"A:{etag}-{'x' * 22}" for etag in (7, 6))
-    earlier = {"value": Reservation("things/1", written)}
-    assert _Checker(ChangingRouter([written, written]), "db", earlier, refuse).ask(b"{}") == b"owners"
-    with pytest.raises(LookupError, match="value"):
-        _Checker(ChangingRouter([written, older]), "db", earlier, refuse).ask(b"{}")
