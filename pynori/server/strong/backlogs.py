@@ -21,6 +21,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
 from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
@@ -181,7 +182,7 @@ class Backlogs(Service):
 def _no_room(name: str, absent_tags: list[str], witness: str) -> str:
     return (
         f"the log of '{name}' has no more room for the commits that node {', '.join(absent_tags)} lacks. Start that "
-        f"node, or let node {witness} have a copy and the key: pynori database add-node {name} {witness}"
+        f"node, or let node {witness} have a copy and the key: {format_group_command('add-node', name, witness)}"
     )
 
 
