@@ -25,6 +25,7 @@ from pynori.documents.view import key
 from pynori.errors import (
     ClusterTransactionConcurrency,
     ConsistencyChanged,
+    DeletedDuringWrite,
     DuplicateValue,
     OutcomeNotKnown,
     PynoriError,
@@ -59,11 +60,23 @@ async def commit(request: Request, commands: Sequence[AnyCommand], proposal: Pro
     try:
         index, applied = await apply_here(opened, agree(request, proposal, agreement), proposal.documents)
     except TimeoutExpired as error:
+        _check_not_deleted(request, opened)
         if not request.raft_request_id():
             raise
         raise RequestTimeout(error.message) from error  # The client repeats it at the next node.
     await agreement.end_hold(index)
+    if proposal.documents:
+        _check_not_deleted(request, opened)
     return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+def _check_not_deleted(request: Request, opened: OpenDatabase) -> None:
+    """Raise DeletedDuringWrite if the database is gone, since a deletion drops the transactions not yet applied."""
+    records = request.server.state.records
+    if not records.has(opened.name) or records.group_id(opened.name) != opened.group_id:
+        raise DeletedDuringWrite(
+            "the write may or may not be in any files that were kept: its database was deleted meanwhile"
+        )
 
 
 def is_long_request(request: Request) -> bool:
