@@ -11,12 +11,14 @@ from pynori.cli.main import Verbs
 from pynori.cluster.model import strong
 from pynori.cluster.model.records import instances
 from tests.cluster import cluster_of_nodes
+from tests.encrypted import KEY
+from tests.security.test_encrypted_server import MASTER
 from tests.sharding.databases import EVENTUAL, Db, put, running_cluster
 from tests.waiting import until, wait_until
 
 
-def run(*words):
-    result = CliRunner().invoke(Verbs(), list(map(str, words)))
+def run(*words, env=None):
+    result = CliRunner().invoke(Verbs(), list(map(str, words)), env=env)
     assert result.exit_code == 0, result.output
     return result.output
 
@@ -41,7 +43,7 @@ def unmade(cluster, request):
     database.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [database.name], "HardDelete": True})
 
 
-@pytest.mark.parametrize("way", ["http", "create", "open", "import", "copy", "restore", "restore of one copy"])
+@pytest.mark.parametrize("way", ["http", "create", "open", "import", "copy", "restore", "snapshot of one copy", "dump"])
 def test_a_database_gets_three_strong_copies_however_it_is_made(cluster, unmade, tmp_path, way):
     address = f"{unmade.url}/{unmade.name}"
     with pynori.open(tmp_path / "folder") as folder:
@@ -55,6 +57,10 @@ def test_a_database_gets_three_strong_copies_however_it_is_made(cluster, unmade,
     elif way == "import":
         (tmp_path / "things.jsonl").write_text('{"@metadata": {"@collection": "Things", "@id": "things/1"}}\n')
         run("import", tmp_path / "things.jsonl", "--url", unmade.url, "--database", unmade.name, "--create")
+    elif way == "dump":
+        dump = tmp_path / "things.ravendbdump"
+        run("export", "--folder", tmp_path / "folder", "--output", dump)
+        run("import", dump, "--url", unmade.url, "--database", unmade.name, "--create")
     elif way == "copy":
         run("copy", tmp_path / "folder", address)
     elif way == "restore":
@@ -62,11 +68,58 @@ def test_a_database_gets_three_strong_copies_however_it_is_made(cluster, unmade,
         run("restore", tmp_path / "backups", address)
     else:
         with cluster.database() as original:
-            run("backup", f"{original.url}/{original.name}", tmp_path / "backups")
+            run("backup", f"{original.url}/{original.name}", tmp_path / "backups", "--snapshot")
         run("restore", tmp_path / "backups", address)
     status = status_of(unmade)
     assert (status["Consistency"], len(status["Members"]), status["HasFailover"]) == ("Strong", 3, True)
     assert not strong.setting_of(record_of(unmade))
+
+
+@pytest.mark.parametrize("way", ["create", "http", "divide", "restore", "copy"])
+def test_each_shard_gets_three_strong_copies_however_it_is_made(cluster, unmade, tmp_path, way):
+    address = f"{unmade.url}/{unmade.name}"
+    if way == "create":
+        run("database", "create", unmade.name, "--shards", 2, "--url", unmade.url)
+    elif way == "http":
+        unmade.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=unmade.name)
+    elif way == "divide":
+        pynori.open(address).close()
+        run("database", "shard", "divide", unmade.name, 2, "--url", unmade.url)
+    else:
+        with cluster.database(2) as original:
+            original.store({"things/1": {"n": 1}})
+            source = f"{original.url}/{original.name}"
+            if way == "restore":
+                run("backup", source, tmp_path / "backups")
+            run(way, tmp_path / "backups" if way == "restore" else source, address)
+    shards = status_of(unmade)["Shards"]
+    assert [(shard["Consistency"], len(shard["Members"]), shard["HasFailover"]) for shard in shards] == [
+        ("Strong", 3, True)
+    ] * 2
+
+
+def test_an_encrypted_database_gets_three_strong_copies_when_it_is_created_or_restored(tmp_path, certificates):
+    (master_key_path := tmp_path / "master.key").write_text(MASTER.text())
+    (key_path := tmp_path / "db.key").write_text(KEY.text())
+    env = {
+        "PYNORI_CLIENT_CERTIFICATE": str(certificates.server_path),
+        "PYNORI_CLIENT_AUTHORITY": str(certificates.authority_path),
+    }
+
+    def make(url):
+        key = ("--key-file", key_path)
+        run("database", "create", "made", *key, "--url", url, env=env)
+        run("backup", f"{url}/made", tmp_path / "backups", "--snapshot", env=env)
+        run("restore", tmp_path / "backups", f"{url}/restored", *key, env=env)
+
+    async def steps(cluster):
+        node, _, _ = await cluster.of(3)
+        await asyncio.to_thread(make, node.server.url)
+        for record in map(node.state.records.get, ("made", "restored")):
+            assert record["Encrypted"] and strong.is_strong(record) and len(record["Topology"]["Members"]) == 3
+
+    settings = {"master_key_path": master_key_path, "consistency": "Strong", **certificates.settings}
+    cluster_of_nodes.run(tmp_path, steps, **settings)
 
 
 @pytest.mark.parametrize("way", ["add-node", "modify", "spread"])
