@@ -20,12 +20,14 @@ from pynori.drill.append_history import Outcome, Transaction
 from pynori.drill.nodes import Nodes
 from pynori.drill.strong_clients import Act, Document, Request, Response, StrongClients, apply_transfer
 from pynori.drill.workload import TIMEOUT_S, Check, Round
-from pynori.errors import PynoriError
+from pynori.errors import OperationFailed, PynoriError
 
 HTTP = "HTTP"
 HTTP_CLIENTS = 4
 LIBRARY_CLIENTS = 2  # of each library
 PAUSE_S_MAX = 0.08  # between two acts of a client
+YIELDING_PAUSE_S_MAX = 3.0  # the same, while other clients have yet to win a race for the accounts
+_FAILURE_SHOWN_MAX = 200  # characters
 TOTALS_MIN = 10  # sums and counts, before and after the faults of a round
 
 Accounts = dict[str, Any]  # by id; a missing one is None
@@ -89,7 +91,8 @@ class Callers:
         self._members = members
         self._database = database
         self._round = round
-        self._names = [HTTP]  # of the kinds of clients
+        self._kinds: dict[str, list[_LibraryClient]] = {HTTP: []}
+        self._yielding: set[str] = set()  # of those kinds
         self._clients = StrongClients(str(round.number), time.monotonic)
         self._acts = [act for name, act in self._clients.acts.items() if name not in omitted]
 
@@ -98,15 +101,20 @@ class Callers:
         urls = [str(self._nodes.address(node)) for node in self._members]
         threads: list[Callable[[], None]] = [partial(self._use_http, number) for number in range(HTTP_CLIENTS)]
         for name, open_library in libraries.items():
-            self._names.append(name)
             for number in range(LIBRARY_CLIENTS):
                 client = _LibraryClient(name, open_library(urls, self._database), self._clients)
-                threads.append(partial(client.run, self._round, number))
+                self._kinds.setdefault(name, []).append(client)
+                threads.append(partial(client.run, self._round.random_for(f"{name}/{number}"), self._pause))
         return threads
+
+    def _pause(self, name: str, random: Random) -> bool:
+        """Wait before the next act of a client, and return whether the round goes on."""
+        pause_s_max = YIELDING_PAUSE_S_MAX if name in self._yielding else PAUSE_S_MAX
+        return not self._round.stop.wait(random.random() * pause_s_max)
 
     def _use_http(self, number: int) -> None:
         random = self._round.random_for(f"{self._database}/http/{number}")
-        while not self._round.stop.wait(random.random() * PAUSE_S_MAX):
+        while self._pause(HTTP, random):
             self._perform(random.choice(self._acts)(random), partial(random.choice, self._members))
 
     def _perform(self, act: Act, choose_node: Callable[[], int]) -> list[str]:
@@ -144,8 +152,19 @@ class Callers:
             writes = (done for done in clients.history[start:] if done.outcome is Outcome.COMMITTED and done.appends)
             return any("transfer" in write.kind and _client_of(write) == name for write in writes)
 
-        for name in self._names:
-            self._nodes.require(f"a transfer through {name} succeeds", partial(has_transferred, name))
+        def describe_idle_kinds() -> list[str]:
+            self._yielding = set(filter(has_transferred, self._kinds))
+            return [
+                f"no transfer through {name} succeeds in {self._database} until {time.monotonic():.3f}"
+                + "".join(f". One is at a {client.activity}; last failure: {client.last_failure}" for client in kind)
+                for name, kind in self._kinds.items()
+                if name not in self._yielding
+            ]
+
+        problems = self._nodes.settle(describe_idle_kinds)
+        self._yielding = set()
+        if problems:
+            raise OperationFailed(problems[0])
         self._nodes.require("sums and counts succeed", lambda: clients.total_count >= total_count)
 
     def checks(self) -> Iterator[Check]:
@@ -173,15 +192,20 @@ class _LibraryClient:
     def __init__(self, name: str, library: Library, clients: StrongClients) -> None:
         self._name = name
         self._library = library
+        self.activity = "nothing"
+        self.last_failure = "none"
         self._clients = clients
 
-    def run(self, round: Round, number: int) -> None:
-        random = round.random_for(f"{self._name}/{number}")
+    def run(self, random: Random, pause: Callable[[str, Random], bool]) -> None:
         acts = (self._transfer, self._transfer, self._load, self._query, self._sum, self._count)
         with contextlib.closing(self._library):
-            while not round.stop.wait(random.random() * PAUSE_S_MAX):
-                with contextlib.suppress(*self._library.failures):
-                    random.choice(acts)(random)
+            while pause(self._name, random):
+                act = random.choice(acts)
+                self.activity = f"{act.__name__.lstrip('_')} since {time.monotonic():.3f}"
+                try:
+                    act(random)
+                except self._library.failures as error:
+                    self.last_failure = f"{str(error)[:_FAILURE_SHOWN_MAX]} at {time.monotonic():.3f}"
 
     def _begin(self, kind: str) -> Transaction:
         return self._clients.begin(f"{kind} through {self._name}")
