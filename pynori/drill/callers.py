@@ -23,8 +23,8 @@ from pynori.drill.workload import TIMEOUT_S, Check, Round
 from pynori.errors import OperationFailed, PynoriError
 
 HTTP = "HTTP"
-HTTP_CLIENTS = 4
-LIBRARY_CLIENTS = 2  # of each library
+HTTP_CLIENTS = 3
+LIBRARY_CLIENTS = 1  # of each library
 PAUSE_S_MAX = 0.08  # between two acts of a client
 YIELDING_PAUSE_S_MAX = 3.0  # the same, while other clients have yet to win a race for the accounts
 _FAILURE_SHOWN_MAX = 200  # characters

@@ -246,7 +246,7 @@ class ShardInstance:
             error: BaseException | None = UnknownOutcome(f"{reason}. The write may or may not be stored.")
         else:
             error = task.exception()
-        if outcome.cancelled():
+        if outcome.done():  # Its caller has left, or the deadline of the request has ended it.
             return
         if error is None:
             outcome.set_result(task.result())
