@@ -50,9 +50,10 @@ def refuse_new_rules(record: Record, definitions: Iterable[Mapping[str, Any]]) -
         if rule.name in known_names:
             continue
         refusal = f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is"
+        advice = _advice(record["DatabaseName"], is_wanted(record))
         if is_wanted(record):
-            raise Unavailable(f"{refusal} still being converted to strong. {_advice(record)}")
-        raise InvalidArgument(f"{refusal} multi-master. {_advice(record)}")
+            raise Unavailable(f"{refusal} still being converted to strong. {advice}")
+        raise InvalidArgument(f"{refusal} multi-master. {advice}")
 
 
 def refuse_multi_master(record: Record, copy_count: int) -> None:
@@ -66,9 +67,8 @@ def refuse_multi_master(record: Record, copy_count: int) -> None:
         )
 
 
-def _advice(record: Record) -> str:
-    name = record["DatabaseName"]
-    if is_wanted(record):
+def _advice(name: str, is_converting: bool) -> str:
+    if is_converting:
         return f"To see what the conversion waits for, run: {format_group_command('consistency', name)}"
     return f"To convert it, run: {format_group_command('consistency', name, 'strong')}"
 
@@ -91,7 +91,6 @@ class DatabaseUniqueRules(Part):
         self.marks = marks_of(indexes)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
-        self._conversion_advice = _advice(record)
         self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
         suspension = None
@@ -158,7 +157,8 @@ class DatabaseUniqueRules(Part):
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
         if self._suspension:
             text = "its unique rules take no new values, because it is multi-master"
-            problems.append(Problem("unique-rule", text, self._conversion_advice))
+            advice = _advice(self._database.name, self._suspension is Suspension.CONVERTING)
+            problems.append(Problem("unique-rule", text, advice))
         with suppress(PynoriError):  # A database reports its own failure.
             problems += filter(None, map(self._problem_of, self._enforced or ()))
         return problems
