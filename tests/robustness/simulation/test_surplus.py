@@ -15,6 +15,8 @@ class _CutOffPromotable(World):
 
     def _work(self) -> None:
         first, newcomer, _ = self.nodes
+        # Otherwise the cluster might have no majority without the newcomer.
+        self._until("all nodes vote", lambda: len(first.server.state.driver.membership.voters) == 3, QUIET_S)
         self.network.blocked[first.name] += 1  # so that the newcomer stays a Promotable
         first.run("add", first.server.databases.add_instance(DB, newcomer.tag, None))
         self._until("the newcomer is open", lambda: newcomer.find(DB) is not None, QUIET_S)
