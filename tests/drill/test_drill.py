@@ -9,6 +9,8 @@ import sys
 from itertools import chain, product
 from pathlib import Path
 
+import pytest
+
 from pynori.cli.drill import FAULTS
 from pynori.drill.faults import Faults, plan
 from pynori.drill.run import Drill, memory_growth
@@ -63,6 +65,7 @@ def test_an_unfair_lock_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
     assert outcome.problems and all("lock" in claim for _, claim in outcome.problems), outcome.problems
 
 
+@pytest.mark.serial  # A request of the drill has two seconds, which shards on a busy machine exceed.
 @needs_node
 def test_all_clients_pass_on_the_same_keys_with_and_without_shards(tmp_path: Path, node_modules) -> None:  # noqa: F811
     libraries = official_libraries(node_modules)
