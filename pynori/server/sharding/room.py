@@ -135,7 +135,7 @@ async def survey(network: Network, nodes: Collection[str]) -> Room:
             spare_bytes[node] = None if response is None else int(response)
             silent.remove(node)
 
-    await together(ask(node) for node in nodes if network.is_reachable(node))
+    await together(ask(node) for node in sorted(nodes) if network.is_reachable(node))
     return Room(spare_bytes, silent)
 
 

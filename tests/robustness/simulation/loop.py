@@ -11,6 +11,7 @@ import asyncio
 import heapq
 import itertools
 import random
+import threading
 from asyncio import events
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -86,6 +87,7 @@ class NodeLoop(asyncio.BaseEventLoop):
 
     def __init__(self, time: Time, name: str, rate: float, observe: Callable[[NodeLoop], None]) -> None:
         self.world = time
+        self._thread = threading.current_thread()
         self._clock_base = time.now * rate
         self._world_base = time.now
         super().__init__()
@@ -237,7 +239,9 @@ class NodeLoop(asyncio.BaseEventLoop):
         assert not event_list
 
     def _write_to_self(self) -> None:
-        """Nothing to do: the loop never sleeps."""
+        """The loop never sleeps, so it need not be woken. But a call from a real thread comes at no seeded time."""
+        if (thread := threading.current_thread()) is not self._thread:
+            self.failures.append(f"the real thread {thread.name} has called the loop of {self.name}")
 
     def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not self.is_dead:

@@ -1,6 +1,10 @@
 """Runs the simulation of strong shards in strong_shards_world.py."""
 
+import os
+import subprocess
+import sys
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -8,6 +12,7 @@ from pynori.server.sharding.read_cuts import ReadCut
 from tests.robustness.simulation import strong_scenes
 from tests.robustness.simulation.strong_shards_world import run
 
+ROOT = Path(__file__).resolve().parents[3]
 ACTS = dict.fromkeys(
     ("audit", "query", "sum", "put transfer", "patch transfer", "cluster transfer", "claim", "note"), 1
 )
@@ -37,6 +42,14 @@ def test_the_history_is_strictly_serializable_and_no_lock_is_left(name: str) -> 
     assert not result.failure
     assert result.counts[event]
     assert result.counts["put transfer committed"]
+
+
+def test_a_seed_gives_the_same_history() -> None:
+    """Runs are equal although queries leave the loop: traced or not, and in a process that orders sets otherwise."""
+    script = "from tests.robustness.simulation.test_strong_shards import PLAIN, run; print(run(1, PLAIN).digest)"
+    environment = os.environ | {"PYTHONHASHSEED": "1"}
+    output = subprocess.check_output([sys.executable, "-c", script], text=True, timeout=300, cwd=ROOT, env=environment)
+    assert output.strip() == run(1, PLAIN, is_traced=True).digest
 
 
 @pytest.mark.parametrize("act", ["query", "sum"])

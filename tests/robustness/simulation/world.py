@@ -34,6 +34,7 @@ from tests.robustness.simulation.network import Network
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.operating import COMMANDS, Operator
 from tests.robustness.simulation.plan import Plan
+from tests.robustness.simulation.queries import simulated_queries
 from tests.robustness.simulation.storage import simulated_engine
 from tests.robustness.simulation.stories import Stories
 from tests.robustness.simulation.watch import Broken, Watch
@@ -298,7 +299,7 @@ def run(seed: int, plan: Plan | None = None, is_traced: bool = False, kind: type
     directory = Path(tempfile.mkdtemp(prefix="pynori-nodes-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
     logger = logging.getLogger("pynori")
     level = logger.level
-    with simulated_engine():
+    with simulated_engine(), simulated_queries():
         world = kind(seed, directory, plan, is_traced)
         lines = _Lines(world)
         logger.addHandler(lines)
