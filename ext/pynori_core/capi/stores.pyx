@@ -4,6 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcpy, memset, strcmp
+from posix.stat cimport S_ISREG, stat, struct_stat
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, ErrorDetail, Output, error_set, output_init,
@@ -44,14 +45,17 @@ cdef inline int stores_refuse(const OpenStores* stores, ErrorDetail* detail) noe
     return detail.code
 
 
+cdef bint is_data_directory(const char* path, const char* ancestor) noexcept nogil:
+    """Return whether an ancestor of a folder has a server's marker. A folder `pynori` is none, even on macOS."""
+    cdef char marker[PATH_BYTES_MAX]
+    cdef struct_stat status
+    snprintf(marker, sizeof(marker), b"%s/%s/PYNORI", path, ancestor)
+    return stat(marker, &status) == 0 and S_ISREG(status.st_mode)
+
+
 cdef bint are_stores_of_server(const char* path) noexcept nogil:
     """Return whether a folder has the Raft logs of a server: its state, its shards or its strong databases."""
-    cdef char marker[PATH_BYTES_MAX]
-    snprintf(marker, sizeof(marker), b"%s/../PYNORI", path)
-    if access(marker, F_OK) == 0:
-        return True
-    snprintf(marker, sizeof(marker), b"%s/../../PYNORI", path)
-    return access(marker, F_OK) == 0
+    return is_data_directory(path, b"..") or is_data_directory(path, b"../..")
 
 
 cdef int stores_open_env(const char* path, const pynori_stores_options* given, Env** env,
