@@ -259,6 +259,7 @@ def test_a_task_goes_on_after_a_conversion_and_a_split(cluster, plain, tmp_path)
     assert parts_of(converted) == {0: "full", 1: "full"}
     assert not unsharded.parent.exists()
     wait_until(lambda: (status_of(plain, task_id) or {}).get("FolderName") == converted.parent.name)
+    plain.store({"things/after-the-conversion": {}})  # Without a change, the task writes nothing.
     assert parts_of(run_task(plain, tmp_path, task_id, False)) == {0: "incremental", 1: "incremental"}
 
     plain.reshard("split", shard=1)
