@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sharding.databases import Refused, running_cluster
+from tests.sharding.databases import Refused, put, running_cluster
 from tests.strong.clusters import STRONG
 
 SETTING = "Replication.Consistency"
@@ -55,3 +55,19 @@ def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):
     assert record_of(db)["StrongSequence"] == sequence
     with cluster.database(StrongSequence=sequence, StrongConversion={}) as other:
         assert not {"StrongSequence", "StrongConversion"} & record_of(other).keys()
+
+
+def test_a_session_overwrites_no_later_write_in_a_strong_database_with_one_copy(cluster):
+    def save_in_session(count, loaded):
+        command = {**put("things/1", {"Count": count}), "OriginalChangeVector": loaded["@metadata"]["@change-vector"]}
+        database.save(command, TransactionMode="ClusterWide")
+
+    with cluster.database(0, 1, Settings=STRONG) as database:
+        database.store({"things/1": {"Count": 1}})
+        outdated = database.load("things/1")
+        database.store({"things/1": {"Count": 2}})
+        with pytest.raises(Refused, match="but the session expects"):
+            save_in_session(3, outdated)
+        assert database.load("things/1")["Count"] == 2
+        save_in_session(4, database.load("things/1"))
+        assert database.load("things/1")["Count"] == 4

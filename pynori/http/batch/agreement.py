@@ -102,10 +102,10 @@ class Agreement:
     def is_replicated(self) -> bool:
         return len(self._server.state.records.instances(self._opened.name)) > 1
 
-    async def commit_session(self, proposal: Proposal, is_guarded: bool, has_rules: bool, propose: Propose) -> int:
+    async def commit_session(self, proposal: Proposal, is_guarded: bool, is_held: bool, propose: Propose) -> int:
         """Commit the transaction of a cluster-wide session, and return its raft index. `end_hold` must follow.
 
-        If its documents are subject to unique rules (`has_rules`), the writer first tries it under a full hold.
+        With `is_held`, the writer first tries it under a full hold, which unique rules and `compare_versions` need.
 
         Raises: ClusterTransactionConcurrency if another transaction has written a document since the session's load.
         """
@@ -114,11 +114,13 @@ class Agreement:
             return Trial(select_commands(proposal.trial, list(range(len(proposal.documents)))), {})
 
         async def check_and_propose(holds: Sequence[Basis]) -> int:
+            if proposal.compare_versions is not None:
+                await gil.run(self._is_long, proposal.compare_versions)
             bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
             writes = await gil.run(self._is_long, partial(_writes_of, proposal.documents)) if self.is_replicated else {}
             session = Session(writes, proposal.unguarded if is_guarded else {}, is_guarded)
             if session.writes or session.unguarded:
-                hold_id = self._hold_id if writes and not has_rules else ""
+                hold_id = self._hold_id if writes and not is_held else ""
                 check = await check_session(self._opened, hold_id, session)
                 bases.append(self._basis(check, list(session.unguarded), has_precedence=True))
             return await propose(bases)
@@ -126,7 +128,7 @@ class Agreement:
         async def hold_nothing() -> list[Basis]:
             return []
 
-        if has_rules:
+        if is_held:
             ids = [write["id"] for write in proposal.documents]
             return await self.commit_checked(ids, make_trial, check_and_propose)
         return await self._propose_until_current(hold_nothing, check_and_propose)

@@ -43,6 +43,8 @@ class Proposal:
         self._separator = separator
         # This batch is never written. Adding each command to it catches invalid ones before the cluster agrees.
         self.trial = database.batch()
+        # If set, it is called while the documents are held, and raises if one is not the version that was loaded.
+        self.compare_versions: Callable[[], None] | None = None
 
     def put(self, id: str, document: bytes, seen: Sequence[str | None]) -> None:
         """Add the write of a document. An empty id gets a GUID. `seen` has the change vectors that the client sent."""

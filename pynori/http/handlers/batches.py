@@ -263,8 +263,8 @@ class _Saving:
         try:
             if (opened.is_strong or request.listener.strong_groups) and strong_batches.is_for_sequence(request, batch):
                 return await strong_batches.post(request, batch)
-            if strong.END in record:
-                return await strong_batches.post_after_sequence(request, batch)
+            if strong.END in record or strong.setting_of(record) == strong.STRONG:
+                return await strong_batches.post_without_log(request, batch)
             return await cluster_batches.post(request, batch.commands)
         except ConsistencyChanged:
             await request.server.state.driver.read_barrier()

@@ -128,8 +128,8 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     state, request_id = request.server.state, request.raft_request_id()
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")
-    has_rules = request.open_database().unique.apply_to(proposal.trial)
-    needs_check = has_rules or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
+    is_held = proposal.compare_versions is not None or request.open_database().unique.apply_to(proposal.trial)
+    needs_check = is_held or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
     if not needs_check:
         return await state.transactions.propose(*transaction, is_guarded, request_id)
 
@@ -137,7 +137,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         return await state.transactions.propose_on(bases, *transaction, request_id, is_guarded)
 
     try:
-        return await agreement.commit_session(proposal, is_guarded, has_rules, propose)
+        return await agreement.commit_session(proposal, is_guarded, is_held, propose)
     except OutcomeNotKnown as error:
         if not request_id:
             raise

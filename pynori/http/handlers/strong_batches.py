@@ -77,11 +77,12 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
         raise
 
 
-async def post_after_sequence(request: Request, parsed: ParsedBatch) -> Response:
-    """Commit a session in a database that has been strong, whose commits have changed documents but no guards.
+async def post_without_log(request: Request, parsed: ParsedBatch) -> Response:
+    """Commit a session in a database that has been strong, or has chosen to be and has only one copy.
 
-    So the loaded versions are compared with the stored ones. The guards are read before that, and the cluster refuses
-    the transaction if another session has changed one of them since.
+    The commits of a log change no guards, and guards notice no ordinary write. So the loaded versions are compared with
+    the stored ones while the documents are held. The guards are read before that, and the cluster refuses the
+    transaction if another session has changed one of them since.
     """
     writes = [command for command in parsed.commands if isinstance(command, Put | Delete)]
     if not writes or request.flag("disableatomicdocumentwrites"):
@@ -101,17 +102,14 @@ async def post_after_sequence(request: Request, parsed: ParsedBatch) -> Response
     proposal = await cluster_batches.admit(request, parsed.commands)
     await state.driver.read_barrier()
     await gil.run(is_long, partial(proposal.expect_guards, present_guard))
-    await opened.holds.catch_up(0)
     ids = [document["id"] for document in proposal.documents]
-    error = await gil.run(is_long, partial(_find_changed, opened.database, ids, writes))
-    if error is not None and not state.transactions.index_of(request.raft_request_id()):  # A repetition is no conflict.
-        raise error
+    proposal.compare_versions = partial(_compare_versions, opened.database, ids, writes)
     return await cluster_batches.commit(request, parsed.commands, proposal)
 
 
 @with_our_errors
-def _find_changed(database: Database, ids: list[str], writes: list[Put | Delete]) -> PynoriError | None:
-    """Return the error for a document that is not the version which its first write has loaded, if there is one."""
+def _compare_versions(database: Database, ids: list[str], writes: list[Put | Delete]) -> None:
+    """Raise ClusterTransactionConcurrency if a document is not the version which its first write has loaded."""
     written_keys: set[bytes] = set()
     for id, command in zip(ids, writes, strict=True):
         if key(id) not in written_keys and (loaded := _loaded_version(command)) is not None:
@@ -119,9 +117,8 @@ def _find_changed(database: Database, ids: list[str], writes: list[Put | Delete]
             stored = "" if head is None else head.change_vector
             if counts_of(stored) != counts_of(loaded):
                 reason = f"document '{id}' has the change vector '{stored}', but the session expects '{loaded}'"
-                return _violation(id, loaded, stored, reason)
+                raise _violation(id, loaded, stored, reason)
         written_keys.add(key(id))
-    return None
 
 
 class _StrongBatch:
