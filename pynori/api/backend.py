@@ -335,6 +335,10 @@ class Backend(ABC):
     @abstractmethod
     def database_id(self) -> str: ...
 
+    def identity(self) -> str:
+        """Return what tells this database from another one that its location may lead to later."""
+        return self.database_id()
+
     def trim_memory(self) -> None:  # noqa: B027
         """Write out the changed pages that this process holds, between the transactions of a long series."""
 

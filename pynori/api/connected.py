@@ -203,8 +203,7 @@ class Connected(Locked):
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
-        id = "" if self.backend.is_remote else self.backend.database_id()
-        return reconnect, (self.backend.current_location(), self.options, pending, id)
+        return reconnect, (self.backend.current_location(), self.options, pending, self.backend.identity())
 
     def running_transaction(self) -> Running | None:
         """Return the innermost transaction of this database whose function the caller is inside, or None."""

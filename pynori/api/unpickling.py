@@ -21,17 +21,18 @@ def reconnect(location: str, options: Options, unique: Sequence[UniqueRule], id:
     With an `id`, the location must still have that database.
     """
     known = _unpickled.get((location, options.read_only))
-    if known is None or not _is_open_at(known, location) or known.options.key != options.key:
+    if known is None or not _is_open_at(known, location, id) or known.options.key != options.key:
         keywords: dict[str, Any] = msgspec.structs.asdict(options) | {"create": options.create and not id}
         known = _unpickled[location, options.read_only] = pynori.open(location, **keywords).connected
-    if id and known.backend.database_id() != id:
+    if id and known.backend.identity() != id:
         raise DatabaseClosed(f"{location} now contains a different database. Open it again.")
     known.note_unique(unique)
     return known
 
 
-def _is_open_at(connected: Any, location: str) -> bool:
+def _is_open_at(connected: Any, location: str, id: str) -> bool:
     try:
-        return bool(connected.is_open and connected.backend.current_location() == location)
+        backend = connected.backend
+        return bool(connected.is_open and backend.current_location() == location and id in ("", backend.identity()))
     except PynoriError:
         return False

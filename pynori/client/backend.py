@@ -117,6 +117,10 @@ class ServerBackend(Backend):
     def database_id(self) -> str:
         return str(self._send("GET", "/stats").json()["DatabaseId"])
 
+    def identity(self) -> str:
+        """Each instance has its own id, and they come and go, so this is the id of the cluster."""
+        return self.router.preferred().cluster_id
+
     def server_url(self) -> str:
         return self.router.preferred().url
 

@@ -1,5 +1,6 @@
 """An address that passes to an unrelated cluster, which has a database of the same name."""
 
+import pickle
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -89,3 +90,12 @@ def test_a_handle_never_follows_the_cluster_that_has_replaced_its_own(relays, se
         assert "orders/1" not in replacement
     with pynori.open(url, topology_cache=False) as reopened:
         assert reopened.get("owners/1") == {"name": "stranger"}
+
+
+def test_a_pickled_handle_does_not_open_the_cluster_that_has_replaced_its_own(relays, server, give_away):
+    url = made_on(relays[0], "A")
+    with pynori.open(url, topology_cache=False) as db, open_stranger(server, url):
+        pickled = pickle.dumps(db)
+        give_away(relays[0])
+        with pytest.raises(errors.DatabaseClosed, match="a different database"):
+            pickle.loads(pickled)
