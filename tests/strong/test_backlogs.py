@@ -1,6 +1,7 @@
 """The commits that a node keeps for absent instances stay within one budget. The servers run in this process."""
 
 import os
+from contextlib import suppress
 
 import pytest
 
@@ -107,7 +108,8 @@ def test_an_encrypted_backlog_stops_at_the_budget_of_a_witness_without_the_key(t
         look = next(service for service in c.server.services if isinstance(service, backlogs.Backlogs)).look
         c.server.strong.register_budget(lambda spare_bytes: look(0))
         await b.stop()
-        await rewrite(opened, 16)
+        with suppress(Unavailable):  # The refusal may begin as soon as the budget is spent.
+            await rewrite(opened, 16)
         await until(lambda: opened.strong.member.backlog_refusal)
         with pytest.raises(Unavailable, match=r"nothing was written.*add-node db C"):
             await rewrite(opened, 1)
