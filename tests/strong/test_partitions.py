@@ -2,7 +2,7 @@
 
 import pytest
 
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, Unavailable
 from pynori.server import health
 from tests.robustness.simulation import requests
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
@@ -101,10 +101,21 @@ def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(after_
 
 
 @pytest.mark.parametrize("hard", [False, True])
-def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster, hard):
-    create(cluster, "C", settings=EVENTUAL)
+def test_a_deleted_only_copy_holds_its_name_until_its_node_responds(cluster, hard):
+    create(cluster, "C", settings={})
     cut_off(cluster, cluster.nodes[2])
     cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
+    with pytest.raises(Unavailable, match="node C does not respond, and may still take writes"):
+        create(cluster, "AB")
+    reconnect(cluster)
+    create(cluster, "AB")
+    assert not cluster.nodes[2].server.databases.open_databases()
+
+
+def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster):
+    create(cluster, "C", settings=EVENTUAL)
+    cut_off(cluster, cluster.nodes[2])
+    cluster.run(cluster.leader.databases.delete([NAME], hard=True))
     create(cluster, "AB")
     assert cluster.nodes[0].find(NAME).strong
     etag = cluster.nodes[0].server.state.shapes.database_topology(NAME, "", {})["Etag"]

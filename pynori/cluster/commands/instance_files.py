@@ -12,7 +12,7 @@ from typing import Any
 
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id
-from pynori.cluster.model.strong import is_strong
+from pynori.cluster.model.strong import EVENTUAL, is_strong, setting_of
 from pynori.letters import to_lower
 
 
@@ -92,6 +92,8 @@ def note_unremoved(
         new_note["folders"] = other_spellings
     if is_strong(record):
         new_note["strong"] = index
+    elif setting_of(record) == EVENTUAL:
+        new_note["multi_master"] = index
     view.put("deleting", key, new_note)
 
 

@@ -3,9 +3,9 @@
 **Invariant:** a database is converted to strong only when no node can still serve an eventually consistent instance of
 it. That would acknowledge writes which the strong database never gets.
 
-A new database has a new id, and shares no writes with a deleted one of its name. It waits only for the nodes that
-respond. A node that is away refuses the clients of the new database, since it lacks the topology that they
-have seen.
+A new strong database waits in the same way, since the node with the only copy of a deleted one would acknowledge
+writes for its name. The exception is a database that had chosen multi-master, whose cut-off nodes are meant to serve.
+Such a node refuses the clients of the new database, since it lacks the topology that they have seen.
 """
 
 from __future__ import annotations
@@ -31,25 +31,24 @@ async def wait_for_former_instances(state: ClusterState, network: Network, name:
     """Return when each node has closed its deleted instance of a name. `state` must be current. Raises Unavailable."""
 
     is_new = not state.records.has(name)
+    holders = state.files.former_holders(name)
+    required = state.files.former_holders(name, with_multi_master=not is_new)
+    if sharding.KEPT_SHARDS + to_lower(name) in state.tables["cluster"]:
+        required.update(topology.nodes(state.topology))  # Any later database of the name erases where the shards were.
 
     async def ask(tag: str) -> None:
         try:
             async with asyncio.timeout(limits.STRONG_TIMEOUT_MS / 1_000):
                 await network.send(Instance(tag, name, ""), CALL, (state.raft_index,))
         except (PynoriError, TimeoutError) as error:
-            if is_new:
+            if tag not in required:
                 return
             raise Unavailable(
                 f"node {tag} does not respond, and may still take writes for a deleted instance of '{name}'. Start "
                 "or reconnect it. If it is lost, switch it off, and remove it with `pynori cluster remove`."
             ) from error
 
-    holders = state.files.former_holders(name)
-    if sharding.KEPT_SHARDS + to_lower(name) in state.tables["cluster"]:
-        holders.update(topology.nodes(state.topology))  # Any later database of the name erases where the shards were.
-    if is_new:
-        holders.difference_update(state.away())
-    await together(map(ask, sorted(holders)))
+    await together(map(ask, sorted(required | holders.difference(state.away()))))
 
 
 async def serve(
