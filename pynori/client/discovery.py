@@ -35,6 +35,7 @@ from pynori.errors import (
     ProtocolMismatch,
     TooManyFailures,
     Unauthenticated,
+    Unavailable,
     WrongKey,
 )
 from pynori.letters import to_lower
@@ -60,6 +61,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     consistency: str = ""
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
     is_multi_master: bool = False
+    is_converting: bool = False  # The multi-master database is about to be strong.
     cluster_id: str = ""
 
     @property
@@ -67,8 +69,13 @@ class Topology(msgspec.Struct, rename="pascal"):
         return self.consistency == "Strong"
 
 
-def multi_master_error(purpose: str, name: str) -> InvalidArgument:
-    """Return the refusal of something that needs one order of writes."""
+def multi_master_error(purpose: str, name: str, is_converting: bool) -> InvalidArgument | Unavailable:
+    """Return the refusal of something that needs one order of writes. During a conversion it can be retried."""
+    if is_converting:
+        return Unavailable(
+            f"{purpose} needs a strong database, but '{name}' is still being converted. Try again. To see what the "
+            f"conversion waits for, run: {format_group_command('consistency', name)}"
+        )
     return InvalidArgument(
         f"{purpose} needs a strong database, but '{name}' is eventually consistent on several nodes. To convert it, "
         f"run: {format_group_command('consistency', name, 'strong')}"
@@ -174,7 +181,7 @@ class Discovery:
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
         if self._options.consistency == "strong" and topology.is_multi_master:
-            raise multi_master_error("consistency='strong'", self._name)
+            raise multi_master_error("consistency='strong'", self._name, topology.is_converting)
         if self._options.key is not None:
             reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
             if reply.status != 200:

@@ -84,6 +84,7 @@ class Router:
         self._name = name
         self.is_strong = False  # by the latest topology or ticket
         self._is_multi_master = False
+        self._is_converting = False
         self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
         self.options = options
         self.timeout_ms = options.timeout_ms
@@ -219,11 +220,18 @@ class Router:
         return None
 
     def refuse_multi_master(self, purpose: str, asks_node: bool = False) -> None:
-        """Raise InvalidArgument if the database is multi-master. With `asks_node`, the known topology is not enough."""
-        if asks_node or self._is_multi_master:
-            self.send(self._statistics)  # Its response brings a changed topology.
+        """Raise InvalidArgument if the database is multi-master, or Unavailable while it is being converted.
+
+        With `asks_node`, the known topology is not enough.
+        """
+        if not (asks_node or self._is_multi_master):
+            return
+        _, node = self.send(self._statistics)  # Its response brings a changed topology.
         if self._is_multi_master:
-            raise multi_master_error(purpose, self._name)
+            with contextlib.suppress(NoAnswer):
+                self._refresh(node)  # The start of a conversion changes no etag.
+        if self._is_multi_master:
+            raise multi_master_error(purpose, self._name, self._is_converting)
 
     def _refresh(self, node: Node) -> None:
         topology = self._discovery.ask(node)
@@ -310,6 +318,7 @@ class Router:
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong or bool(topology.shards)
             self._is_multi_master = topology.is_multi_master
+            self._is_converting = topology.is_converting
             self._strong_etag = topology.etag if topology.is_strong else 0
             by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None

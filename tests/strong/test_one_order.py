@@ -48,6 +48,21 @@ def test_a_new_unique_rule_can_be_sent_again_while_the_conversion_waits(cluster)
         wait_until(lambda: database.ask("PUT", "/admin/indexes", indexes), ignore=(Refused,))
 
 
+def test_strong_handles_and_migrations_can_try_again_while_the_conversion_waits(cluster):
+    migrations = [Migration("email", "Users", Rename("mail", "email"))]
+    with cluster.database(0, 2) as database, pynori.open(address_of(database)) as db:
+        db.put("users/1", {"mail": "ada"}, collection="Users")
+        database.ask("POST", "/admin/replication/pause")
+        database.server.ask("POST", "/admin/databases/consistency", name=database.name, mode="strong")
+        with pytest.raises(errors.Unavailable, match="what the conversion waits for"):
+            pynori.open(address_of(database), consistency="strong")
+        with pytest.raises(errors.Unavailable, match="what the conversion waits for"):
+            db.migrate(migrations)
+        database.ask("POST", "/admin/replication/pause", value="false")
+        wait_until(lambda: db.migrate(migrations) or True, ignore=(errors.Unavailable,))
+        assert list(db.collection("Users")) == [{"email": "ada"}]
+
+
 def test_a_database_with_a_unique_rule_does_not_become_multi_master(cluster, db):
     with cluster.database(Settings=EVENTUAL) as lone:
         for database in (db, lone):

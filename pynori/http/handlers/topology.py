@@ -79,6 +79,7 @@ def database(request: Request) -> Response:
         topology["DatabaseIdentity"] = values_id(state.records.shared(name))
     if request.flag("cluster") and strong.is_multi_master(state.records.shared(name)):
         topology["IsMultiMaster"] = True
+        topology["IsConverting"] = strong.is_wanted(state.records.shared(name))
     if strong.is_strong(state.records.shared(name)):
         topology["Consistency"] = strong.STRONG
         _put_leader_first(request, name, topology["Nodes"])
