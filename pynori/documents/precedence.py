@@ -68,6 +68,7 @@ class Entry:
     expires_ms: float
     blockers: list[Entry]  # the earlier entries that are in its way, until it begins to wait for them
     is_transaction: bool = True
+    is_read: bool = False  # of several shards, which no write follows
     is_hurried: Future[None] = field(default_factory=Future)  # a later entry cannot wait any longer
     has_waited: Future[None] = field(default_factory=Future)  # `expires_ms` is final from then on
     has_left: Future[None] = field(default_factory=Future)
@@ -76,7 +77,10 @@ class Entry:
         """Return whether this may go first when its wait is over.
 
         Writes of one document keep their order, unless the earlier one is an attempt or its entry has expired.
+        A read has no order to keep. If it hurried a write, that would outdate the reads that came before it.
         """
+        if self.is_read:
+            return True
         is_attempt = bool(earlier.id)
         return is_attempt or (earlier.is_transaction and self.writes.documents.isdisjoint(earlier.writes.documents))
 

@@ -32,7 +32,8 @@ from pynori.sharding.strong.calls import PATIENCE_S
 _GIVE_CALL: Final = "give precedence"
 _END_CALL: Final = "end precedence"
 _STAMP_CALL: Final = "stamp"
-_OF_READ: Final = PrecedenceRequest(duration_ms=2_000, wait_ms=1_000)  # A read ends it much earlier, unless it fails.
+_READ_WAIT_MS_MIN: Final = 1_000
+_READ_WAIT_FACTOR: Final = 2  # times what the lost attempts of a read have taken
 
 
 async def take(shards: Shards, rand: Rand, wanted: PrecedenceRequest) -> str:
@@ -48,11 +49,15 @@ async def take(shards: Shards, rand: Rand, wanted: PrecedenceRequest) -> str:
 
 
 @asynccontextmanager
-async def for_read(shards: Shards, rand: Rand, collection_keys: Sequence[bytes]) -> AsyncIterator[None]:
-    """Return a context in which the writes to some collections wait."""
+async def for_read(shards: Shards, rand: Rand, collection_keys: Sequence[bytes], lost_s: float) -> AsyncIterator[None]:
+    """Return a context in which the writes to some collections wait. The read's attempts so far have taken `lost_s`.
+
+    The limits grow with that time, since a precedence that is too short for slow shards delays writes in vain.
+    """
     name = rand.random_bytes(16).hex()
+    wait_ms = _READ_WAIT_MS_MIN + round(_READ_WAIT_FACTOR * lost_s * 1_000)
     try:
-        await _give_all(shards, name, _OF_READ, collection_keys)
+        await _give_all(shards, name, PrecedenceRequest(duration_ms=2 * wait_ms, wait_ms=wait_ms), collection_keys)
         yield
     finally:
         await end(shards, name)
@@ -103,9 +108,13 @@ async def _serve_give(opened: OpenDatabase, name: str, sent: Any, collection_key
     else:
         reads, writes = await instance.read_in_thread(footprints_of, queue, wanted)
     entry = queue.enter(reads, writes, wanted.duration_ms, name)
+    entry.is_read = bool(collection_keys)
+    loop = asyncio.get_running_loop()
+    wait_end = loop.time() + wait_s
     try:
         await queue.wait(entry, wait_s * 1_000)
-        await instance.finish_writes(PATIENCE_S)
+        # A write that is still running would outdate the attempt, which keeps half of its time.
+        await instance.finish_writes(max(PATIENCE_S, min(wait_end - loop.time(), entry.duration_ms / 2 / 1_000)))
     except BaseException:
         queue.leave(entry)
         raise

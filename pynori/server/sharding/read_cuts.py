@@ -67,12 +67,13 @@ class ReadCut:
             await self.wait_for_batches()
             return await read()
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
+        began = loop.time()
         while True:
+            lost_s = loop.time() - began
             async with AsyncExitStack() as attempt:
                 if is_outdated:
                     await attempt.enter_async_context(
-                        precedence.for_read(self._shards, self._rand, self._collection_keys)
+                        precedence.for_read(self._shards, self._rand, self._collection_keys, lost_s)
                     )
                 surveys = await self._survey()
                 result = await read()
@@ -82,7 +83,7 @@ class ReadCut:
                         await attempt.aclose()
                         unconfirmed.pop_all()
                         return result
-            if loop.time() > deadline:
+            if lost_s > limits.SHARD_LOCK_WAIT_MS_MAX / 1_000:  # This attempt has had the longest precedence.
                 raise Overloaded("writes kept changing the shards before all had taken their snapshots. Try again.")
             is_outdated = True
 
