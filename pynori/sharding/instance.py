@@ -24,7 +24,7 @@ from pynori_core.documents import Applied, Batch, CommandResult, id_bucket, key_
 from pynori_core.writer import blocking_lock, copy_batch, encode_lock, has_extension_checks
 
 from pynori import limits
-from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
+from pynori.cluster.model.sharding import ORIGINAL, Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.locks import Lock
@@ -56,6 +56,7 @@ from pynori.sharding.fetches import ASK_MOMENT_CALL, MomentSource, fetched_in_or
 from pynori.sharding.imports import Imports
 from pynori.sharding.parts import Part, Split, has_many_new_ids, records_of
 from pynori.sharding.shards import Instance, Shards
+from pynori.sharding.strong.calls import PUBLISH
 from pynori.sharding.strong.conditions import Condition, Conditions
 from pynori.sharding.strong.coordinator import Coordinator, Terms
 from pynori.sharding.strong.fences import FENCE_BODY, fence_name, has_later_fence
@@ -106,6 +107,7 @@ class ShardInstance:
         self.notes = AgreedNotes(database)
         self._tasks = Tasks()
         self._since = 0  # the raft index of the shard's state
+        self._published_since = 0  # the latest of those states that all members are known to follow
         self._participant = Participant(
             database, self.notes, Conditions(database, self.notes, self._own, shards.network), rand
         )
@@ -321,10 +323,24 @@ class ShardInstance:
         self.admit()
         if not split.foreign and terms.confirm is None and terms.condition is None:
             return await self._commit_past_locks(batch, terms.is_accepted)
+        if self.shard.number == ORIGINAL and self.shard.has_log and self._published_since != self._since:
+            await self._publish_division()
         if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
             await self.notes.catch_up()
             raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
         return await self._coordinator.write(batch, split, terms, self._lock_deadline())
+
+    async def _publish_division(self) -> None:
+        """Have all members follow the record first. One that still has an unsharded database would ignore a lock."""
+        since = self._since
+        try:
+            await self.shards.network.send(self._own, PUBLISH, ())
+        except PynoriError as error:
+            raise ShardMoved(f"nothing was written, because {self.shard.title} is unavailable: {error}") from error
+        self._published_since = since
+        if not self._is_sharded:
+            raise Replaced
+        self.admit()
 
     async def finish_writes(self, wait_s: float) -> None:
         """Wait a while for the writes that this instance has taken so far."""

@@ -22,12 +22,13 @@ import msgspec
 
 from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
-from pynori.errors import PynoriError, WrongShard
+from pynori.errors import OperationFailed, PynoriError, RaftConcurrency, WrongShard
 from pynori.runtime.reporting import log
 from pynori.runtime.time.backoff import Backoff
 from pynori.sharding.shards import Instance, Shards, together
 
 FENCE_S: Final = 2.0  # The targets have this long to catch up behind a fence.
+CANCEL_S_MAX: Final = 20.0  # A cancellation waits this long for the batches of a conversion to end.
 LOOK_S: Final = 0.2  # The pause between two checks of the copy's progress.
 FENCE_LOOK_S: Final = 0.005
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
@@ -234,8 +235,41 @@ class Resharding:
             await self._fence_and_switch()
         except CannotFinish as error:
             log.error("sharding", f"the resharding is cancelled: {error}", db=self._shards.database)
-            await self._command("cancel", at=self._now(), why=f"Failed: {error}")
+            await self.cancel(f"Failed: {error}")
         return True
+
+    async def cancel(self, why: str) -> None:
+        """End the resharding, behind a fence if the cluster demands one. Any node may call this.
+
+        Raises OperationFailed if the source does not end its batches. The leader then lifts the fence.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + CANCEL_S_MAX
+        fence = 0
+        while loop.time() < deadline:
+            try:
+                await self._command("cancel", at=self._now(), why=why, fence=fence)
+                return
+            except RaftConcurrency:
+                if self._map() is None:
+                    raise
+            fence = await self._try_to_end_batches()
+        raise OperationFailed(
+            f"the conversion of database '{self._shards.database}' cannot be cancelled yet, because the database has "
+            "not confirmed that its batches have ended. Start its nodes, and try again."
+        )
+
+    async def _try_to_end_batches(self) -> int:
+        """Fence the source of a conversion. Return the fence's raft index if its batches end in time, or else 0."""
+        fence = await self._command("fence", is_fenced=True)
+        with suppress(TimeoutError, NotReady):
+            async with asyncio.timeout(FENCE_S):
+                while (shard_map := self._map()) is not None and (source := shard_map.shards[0]).state is State.FENCED:
+                    if (await report_of(self._shards, source, source.members[0])).fence == fence:
+                        return fence
+                    await asyncio.sleep(FENCE_LOOK_S)
+        await asyncio.sleep(LOOK_S)
+        return 0
 
     async def _check_original(self, shard_map: ShardMap) -> None:
         """Raise CannotFinish if an unsharded database that is being converted has documents that an index wrote.

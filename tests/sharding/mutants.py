@@ -47,7 +47,7 @@ MUTANTS = {
     ),
     "a fence is never lifted": strong(
         "fences",
-        'await self._notes.write(LOCKS, name, b"")',
+        "await self._database.submit_here(self._make_erasure(name))",
         "pass",
         "test_a_fence_is_lifted_when_its_resharding_is_cancelled",
     ),

@@ -242,10 +242,10 @@ def forget_database(view: View, record: Record, keeps_permissions: bool = False)
     strong_groups.reserve_name(view, record)
     view.delete(task_statuses.STATUSES, key)
     subscriptions.forget_database(view, key)
+    if view.get("cluster", sharding.LAST_CONDITION + group_id(record)) is not None:  # also after a cancelled division
+        view.delete("cluster", sharding.LAST_CONDITION + group_id(record))
     if sharding.is_shard(record):
         transactions.forget_group(view, group_id(record))
-        if view.get("cluster", sharding.LAST_CONDITION + group_id(record)) is not None:
-            view.delete("cluster", sharding.LAST_CONDITION + group_id(record))
         if view.groups(key):
             return
     database = sharding.plain_name(key)

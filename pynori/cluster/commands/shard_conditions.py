@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from pynori.cluster.commands import pending_commits, requests
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model.records import group_id
-from pynori.cluster.model.sharding import LAST_CONDITION
+from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.sharding import LAST_CONDITION, is_shard
 from pynori.letters import to_lower
 
 NO_DECISION: Final = {"id": "", "index": 0}
@@ -30,7 +30,7 @@ def decide(view: View, fields: Fields, index: int) -> dict[str, Any] | None:
     last: dict[str, Any] = view.get("cluster", key) or NO_DECISION
     if last["id"] == fields["id"]:
         return last
-    if last["index"] != fields["after"]:
+    if last["index"] != fields["after"] or not is_shard(record):
         return None
     decision = {"id": fields["id"], "index": index, "is_void": False, "message": "", "violations": []}
     if fields["request"] and requests.recall(view, fields["request"]) is not None:
@@ -39,3 +39,13 @@ def decide(view: View, fields: Fields, index: int) -> dict[str, Any] | None:
         decision |= pending_commits.change_values(view, fields["name"], fields, index)
     view.put("cluster", key, decision)
     return decision
+
+
+def forget_decisions(view: View, record: Record, index: int) -> None:
+    """Begin a database's time as a shard. No batch from an earlier one is decided from now on."""
+    view.put("cluster", LAST_CONDITION + group_id(record), NO_DECISION | {"index": index})
+
+
+def has_decisions(view: View, group: str) -> bool:
+    """Return whether the cluster has decided a batch of a shard, whose documents may not be written yet."""
+    return bool((view.get("cluster", LAST_CONDITION + group) or NO_DECISION)["id"])

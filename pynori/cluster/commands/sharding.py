@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, databases, inheritance, instance_files, strong_groups
+from pynori.cluster.commands import backups, databases, inheritance, instance_files, shard_conditions, strong_groups
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
@@ -90,6 +90,7 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         record = view.record(fields["database"])
         strong.refuse_converting(record)
         convert(view, record, fields.get(CORRECTIONS, {}), index)
+        shard_conditions.forget_decisions(view, record, index)
     shard_map = read_map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
@@ -153,14 +154,22 @@ def switch(view: View, fields: Fields, index: int) -> None:
 
 
 def cancel(view: View, fields: Fields, index: int) -> None:
-    """End a resharding and delete its targets. A conversion is undone. fields: database, id, at, why."""
+    """End a resharding and delete its targets. A conversion is undone. fields: database, id, at, why.
+
+    An unsharded database ends no batch that the cluster has decided for a shard. If there was one, this raises
+    RaftConcurrency without the field fence, the raft index of a fence behind which the source has ended all batches.
+    """
     shard_map = read_resharding_map(view, fields)
+    is_conversion = [shard.number for shard in shard_map.shards] == [ORIGINAL]
+    needs_fence = is_conversion and shard_conditions.has_decisions(view, shard_map.shards[0].group_id)
+    if needs_fence and not _are_fenced(view, shard_map.shards, fields.get("fence", 0)):
+        raise RaftConcurrency(f"database '{shard_map.name}' may have a batch that has not ended")
     for source in shard_map.sources:
         _set_state(view, source.name, State.SERVING, index)
     _end(view, shard_map, shard_map.record_name, {"Outcome": fields["why"], "EndedAt": fields["at"]}, index)
     for target in shard_map.targets:
         databases.delete(view, {"name": target.name, "nodes": None, "hard": True, "spared": []}, index)
-    if [shard.number for shard in shard_map.shards] == [ORIGINAL]:
+    if is_conversion:
         record = view.record(shard_map.name)
         _note_kept(view, record[SHARDED_DATABASE])
         view.put_record(sharding.without_sharding(record), index)

@@ -18,11 +18,10 @@ from pynori.http.core.response import Answer, Reply, Response, json_response, se
 from pynori.http.core.shapes import size_shape
 from pynori.http.sharding.orchestrator import Orchestrator, Rule, ShardedHandler
 from pynori.sharding.shards import together
-from pynori.sharding.strong.calls import call_any_member
+from pynori.sharding.strong.calls import PUBLISH, call_any_member
 
 Rules = dict[str, Rule]  # by the method and what follows the database's name in the path: "GET /docs"
 CATCH_UP: Final = "catch up"  # a call that returns when the instance has followed the cluster's state
-PUBLISH: Final = "publish record"  # a call after which all members of a strong shard follow that state
 CATCH_UP_S_MAX: Final = 3.0
 
 

@@ -19,9 +19,10 @@ from pynori.http.sharding import (
     transfer,
     writes,
 )
-from pynori.http.sharding.rules import CATCH_UP, PUBLISH, Rules
+from pynori.http.sharding.rules import CATCH_UP, Rules
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.calls import Needs
+from pynori.sharding.strong.calls import PUBLISH
 
 DATABASE_PATH: Final = "/databases/{db}"
 _AREAS: Final = (documents, feeds, indexes, monitoring, queries, tasks, transfer, writes)

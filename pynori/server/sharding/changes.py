@@ -42,7 +42,8 @@ from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.sharding.definitions import check_loads, check_shardable
 from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
-from pynori.sharding.shards import Network
+from pynori.sharding.resharding import Resharding
+from pynori.sharding.shards import Network, Shards
 
 # The field of `ShardedDatabase` that says when moves were last cancelled. The balancer pauses after that.
 CANCELLED_AT: Final = "MoveCancelledAt"
@@ -248,7 +249,8 @@ class ShardChanges:
                 await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
             return
         id = _running_resharding(shard_map)["Id"]
-        await self._state.sharded.propose("cancel", database=shard_map.name, id=id, at=now, why="Cancelled")
+        shards = Shards(self._network, shard_map.name)
+        await Resharding(shards, id, self._state.sharded.propose, lambda: now).cancel("Cancelled")
 
     async def set_rate(self, name: str, bytes_per_second: int) -> None:
         """Change the rate limit of the resharding that is under way. 0 means none."""

@@ -15,6 +15,7 @@ APPLY: Final = "strong apply"
 DROP: Final = "strong drop"
 SETTLE: Final = "strong settle"
 IS_RUNNING: Final = "strong is running"
+PUBLISH: Final = "publish record"  # after which all members of a shard follow the present state of the cluster
 PATIENCE_S: Final = 1.0  # for one member's response, before the next is asked as well
 
 

@@ -10,15 +10,16 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from pynori_core.writer import encode_lock
+from pynori_core.documents import Batch
+from pynori_core.writer import encode_lock, expect_agreed_note, write_agreed_note
 
 from pynori.cluster.model import sharding
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.sharding import SHARD, State
 from pynori.documents.database import Database
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, with_our_errors
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.sharding.strong.notes import FENCE, LOCKS, AgreedNotes
+from pynori.sharding.strong.notes import CONDITIONS, FENCE, INTENTS, LOCKS, SLOT, AgreedNotes, erasure_of
 
 FENCE_BODY: Final = encode_lock(prefixes=[b""], is_closure=True)
 
@@ -51,6 +52,7 @@ class FenceLifter:
     """Every instance of a shard has one. So has a member of any strong database, whose division may be cancelled."""
 
     def __init__(self, database: Database, record: Mapping[str, Any], tasks: Tasks) -> None:
+        self._database = database
         self._notes = AgreedNotes(database)
         self._record = record
         self._tasks = tasks
@@ -84,6 +86,16 @@ class FenceLifter:
         try:
             with suppress(PynoriError):  # The next look repeats it.
                 for name in names:
-                    await self._notes.write(LOCKS, name, b"")
+                    await self._database.submit_here(self._make_erasure(name))
         finally:
             self._is_lifting = False
+
+    @with_our_errors
+    def _make_erasure(self, name: bytes) -> Batch:
+        """Return the batch that erases a lock, and all else of its transaction that a later division would meet."""
+        batch = erasure_of(name, LOCKS, INTENTS, CONDITIONS)
+        slot = self._notes.read(CONDITIONS, SLOT)
+        expect_agreed_note(batch, CONDITIONS, SLOT, slot)
+        if slot == name:
+            write_agreed_note(batch, CONDITIONS, SLOT, b"")
+        return batch

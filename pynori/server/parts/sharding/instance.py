@@ -116,6 +116,8 @@ class DatabaseShard(Part):
 
     def follow(self, record: Record) -> None:
         if not sharding.is_shard(record):
+            if self.instance is not None and not self.instance.shard.has_log:  # A member has a lifter of its own.
+                self._fences.follow(record)
             self._detach()
             return
         shard = Shard.of(record)

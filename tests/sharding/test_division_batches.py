@@ -1,0 +1,94 @@
+"""Batches with documents and compare-exchange values in a database that is being divided, in virtual time."""
+
+from unittest import mock
+
+import pytest
+
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.sharding.resharding import NotReady
+from pynori.sharding.strong.conditions import Conditions
+from pynori.sharding.strong.participant import Participant
+from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster, simulated_logs
+from tests.sharding.databases import put
+from tests.sharding.test_strong_batches import FAILOVER_S, A, B, C, leftovers, stopping_before
+from tests.strong.clusters import STRONG
+
+DOCUMENT_ID = "things/1"
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    """A cluster whose divisions never reach their switch."""
+    copying = mock.patch("pynori.sharding.resharding.check_nearly_current", side_effect=NotReady)
+    with copying, simulated_logs(), simulated_cluster(tmp_path, 3, idle_s=5) as simulated:
+        yield simulated
+
+
+def create(cluster, factor):
+    db = SimulatedDb(cluster, A)
+    settings = STRONG if factor > 1 else {}
+    record = {"DatabaseName": NAME, "Topology": {"Members": list("ABC"[:factor])}, "Settings": settings}
+    db.ask("PUT", "/admin/databases", record, name=NAME, replicationFactor=factor)
+    cluster.wait(2)
+    return db
+
+
+def divide(cluster, db):
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2)
+    cluster.wait(1)
+
+
+def batch_with_value(id):
+    value = {"Type": "CompareExchangePUT", "Id": id, "Index": 0, "Document": {"Object": 1}}
+    return {"Commands": [put(id, {}), value], "TransactionMode": "ClusterWide"}
+
+
+def start_batch(cluster):
+    request = cluster.request("POST", f"/databases/{NAME}/bulk_docs", batch_with_value(DOCUMENT_ID))
+    cluster.nodes[A].run("save", request)
+
+
+def stored_halves(db, id=DOCUMENT_ID):
+    values = db.ask("GET", "/cmpxchg", key=id)
+    return [bool(db.load(id)), bool(values and values["Results"][0])]
+
+
+@pytest.mark.parametrize("factor", [1, 3])
+@pytest.mark.parametrize(("step", "is_stored"), [((Conditions, "ask"), None), ((Participant, "decide"), True)])
+def test_a_cancelled_division_keeps_all_or_nothing_of_an_interrupted_batch(cluster, factor, step, is_stored):
+    db = create(cluster, factor)
+    divide(cluster, db)
+    with stopping_before(cluster, *step):
+        start_batch(cluster)
+    cluster.nodes[A].crash(lost_power=False)
+    cluster.nodes[A].restart()
+    SimulatedDb(cluster, B).ask("POST", "/admin/resharding/cancel", name=NAME)
+    cluster.wait(FAILOVER_S)
+    halves = stored_halves(db)
+    assert halves == [is_stored or halves[0]] * 2
+    assert not leftovers(cluster)
+
+    divide(cluster, db)
+    db.ask("POST", "/bulk_docs", batch_with_value("things/2"))
+    cluster.wait(FAILOVER_S)
+    assert stored_halves(db) == halves
+    assert stored_halves(db, "things/2") == [True, True]
+
+
+def test_a_member_that_has_not_heard_of_the_division_lifts_no_lock(cluster):
+    db = create(cluster, 3)
+    late = cluster.nodes[C].find(NAME)
+    plain = OpenDatabase.follow
+
+    def follow_unless_late(opened):
+        if opened is not late:
+            plain(opened)
+
+    with mock.patch.object(OpenDatabase, "follow", follow_unless_late):
+        divide(cluster, db)
+        with stopping_before(cluster, Participant, "decide") as released:
+            start_batch(cluster)
+        cluster.wait(0.9)
+        released.append(True)
+        cluster.wait(1)
+    assert stored_halves(db) == [True, True]
