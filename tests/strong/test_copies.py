@@ -19,17 +19,15 @@ def remove_node(database, tag, **fields):
     database.server.ask("DELETE", "/admin/databases", order)
 
 
-def converted_database(cluster, **record):
-    """Return a strong database on node A whose first documents are in no log, so that a new member needs a copy."""
+def filled_database(cluster, **record):
+    """Return a database on node A whose first documents are in no log, so that a new member needs a copy."""
     database = cluster.create(0, 1, **record)
     database.store({f"things/{number}": {"Text": os.urandom(1_500).hex()} for number in range(2_000)})
-    database.server.ask("POST", "/admin/databases/consistency", name=database.name, mode="strong")
-    wait_until(lambda: "StrongSequence" in record_of(database))
     return database
 
 
 def test_a_member_that_joins_under_load_gets_everything_and_can_replace_its_source(cluster):
-    database = converted_database(cluster)
+    database = filled_database(cluster)
     content = os.urandom(3_000_000)
     database.ask("PUT", "/attachments", content, id="things/1", name="photo")
     reserved = database.ask("GET", "/hilo/next", tag="things")
@@ -49,7 +47,7 @@ def test_a_member_that_joins_under_load_gets_everything_and_can_replace_its_sour
 
 
 def test_a_new_member_compresses_its_copy_of_compressed_documents(cluster):
-    database = converted_database(cluster, DocumentsCompression={"CompressAllCollections": True})
+    database = filled_database(cluster, DocumentsCompression={"CompressAllCollections": True})
     add_node(database, "B")
     wait_for_members(database, "AB")
     second = database.through(cluster.nodes[1])

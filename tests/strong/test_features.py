@@ -118,7 +118,6 @@ def test_an_only_instance_becomes_strong_with_its_conflicts_and_passes_them_on(c
         source.store({"things/1": {"n": 2}})
         replicate(source, database)
         wait_until(lambda: database.send("GET", "/docs", id="things/1").status == 409)
-        convert(database, "Strong")
         database.server.ask("PUT", "/admin/databases/node", name=database.name, node="B")
         added = database.through(cluster.nodes[1])
         wait_for_members(database, 2)

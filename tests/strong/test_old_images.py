@@ -130,6 +130,8 @@ def test_an_image_from_before_the_second_node_is_not_its_own_majority(tmp_path):
         first.ask("PUT", f"/admin/cluster/node?url={second.url}")
         wait_until(lambda: len(second.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2)
         assert not is_outgrown(second)
+        run_command("database", "add-node", "Shop", "B", "--url", first.url)
+        wait_until(lambda: first.ask("GET", "/admin/databases?name=Shop")["Topology"]["Members"] == ["A", "B"])
         alias = first.url.replace("127.0.0.1", "localhost")  # which the client asks when all listed nodes refuse
         with pynori.open(f"{first.url},{alias}/Shop") as client:
             things = client.collection("Things")
