@@ -19,14 +19,13 @@ from pynori.client.http import RequestFailed, ServerNotReachable
 from pynori.drill.append_history import Outcome, Transaction
 from pynori.drill.nodes import Nodes
 from pynori.drill.strong_clients import Act, Document, Request, Response, StrongClients, apply_transfer
-from pynori.drill.workload import TIMEOUT_S, Check, Round
+from pynori.drill.workload import Check, Round
 from pynori.errors import OperationFailed, PynoriError
 
 HTTP = "HTTP"
 HTTP_CLIENTS = 3
 LIBRARY_CLIENTS = 1  # of each library
 PAUSE_S_MAX = 0.08  # between two acts of a client
-YIELDING_PAUSE_S_MAX = 3.0  # the same, while other clients have yet to win a race for the accounts
 _FAILURE_SHOWN_MAX = 200  # characters
 TOTALS_MIN = 10  # sums and counts, before and after the faults of a round
 
@@ -92,7 +91,7 @@ class Callers:
         self._database = database
         self._round = round
         self._kinds: dict[str, list[_LibraryClient]] = {HTTP: []}
-        self._yielding: set[str] = set()  # of those kinds
+        self._idle_kinds: set[str] = set()  # whose next transfer is awaited
         self._clients = StrongClients(str(round.number), time.monotonic)
         self._acts = [act for name, act in self._clients.acts.items() if name not in omitted]
 
@@ -104,18 +103,31 @@ class Callers:
             for number in range(LIBRARY_CLIENTS):
                 client = _LibraryClient(name, open_library(urls, self._database), self._clients)
                 self._kinds.setdefault(name, []).append(client)
-                threads.append(partial(client.run, self._round.random_for(f"{name}/{number}"), self._pause))
+                threads.append(partial(client.run, self._round.random_for(f"{name}/{number}"), self))
         return threads
 
-    def _pause(self, name: str, random: Random) -> bool:
-        """Wait before the next act of a client, and return whether the round goes on."""
-        pause_s_max = YIELDING_PAUSE_S_MAX if name in self._yielding else PAUSE_S_MAX
-        return not self._round.stop.wait(random.random() * pause_s_max)
+    def pause(self, name: str, random: Random) -> bool:
+        """Wait before the next act of a client of some kind, and return whether the round goes on.
+
+        It rests while the drill waits for other kinds, since a slow optimistic transfer may lose every race.
+        """
+        while not self._round.stop.wait(random.random() * PAUSE_S_MAX):
+            if not self._round.awaits_transfers or self.is_awaited(name):
+                return True
+        return False
+
+    def is_awaited(self, name: str) -> bool:
+        """Return whether the drill waits for a transfer of a kind of client. Only HTTP can create the accounts."""
+        idle_kinds = self._idle_kinds
+        if name == HTTP and any(client.lacks_accounts for kind in idle_kinds for client in self._kinds[kind]):
+            return True
+        return name in idle_kinds
 
     def _use_http(self, number: int) -> None:
         random = self._round.random_for(f"{self._database}/http/{number}")
-        while self._pause(HTTP, random):
-            self._perform(random.choice(self._acts)(random), partial(random.choice, self._members))
+        while self.pause(HTTP, random):
+            act = self._clients.acts["patch transfer"] if self.is_awaited(HTTP) else random.choice(self._acts)
+            self._perform(act(random), partial(random.choice, self._members))
 
     def _perform(self, act: Act, choose_node: Callable[[], int]) -> list[str]:
         """Run an act, and describe its requests that have failed."""
@@ -132,7 +144,7 @@ class Callers:
     def _send(self, node: int, request: Request) -> Response:
         path = f"/databases/{self._database}{request.path}"
         try:
-            body = self._nodes.ask(node, request.method, path, request.body, TIMEOUT_S)
+            body = self._nodes.ask(node, request.method, path, request.body, self._round.timeout_s)
         except RequestFailed as failure:
             return Response(failure.status, failure.body)
         except ServerNotReachable:
@@ -142,30 +154,30 @@ class Callers:
     def _read_everything(self, node: int) -> list[str]:
         return self._perform(self._clients.read_everything(), lambda: node)
 
-    def wait_for_progress(self) -> None:
-        """Wait for more sums and counts, and until each kind of client has made another transfer."""
+    def wait_for_progress(self, since: float) -> None:
+        """Wait until each kind of client has made a transfer after a time, and for some sums and counts."""
         clients = self._clients
-        start = len(clients.history)
-        total_count = clients.total_count + TOTALS_MIN
-
-        def has_transferred(name: str) -> bool:
-            writes = (done for done in clients.history[start:] if done.outcome is Outcome.COMMITTED and done.appends)
-            return any("transfer" in write.kind and _client_of(write) == name for write in writes)
 
         def describe_idle_kinds() -> list[str]:
-            self._yielding = set(filter(has_transferred, self._kinds))
+            self._idle_kinds = self._kinds.keys() - {
+                _client_of(done)
+                for done in clients.history
+                if done.begin > since and done.outcome is Outcome.COMMITTED and done.appends and "transfer" in done.kind
+            }
             return [
                 f"no transfer through {name} succeeds in {self._database} until {time.monotonic():.3f}"
                 + "".join(f". One is at a {client.activity}; last failure: {client.last_failure}" for client in kind)
                 for name, kind in self._kinds.items()
-                if name not in self._yielding
+                if name in self._idle_kinds
             ]
 
+        self._round.awaits_transfers = True
         problems = self._nodes.settle(describe_idle_kinds)
-        self._yielding = set()
+        self._round.awaits_transfers = False
+        self._idle_kinds = set()
         if problems:
             raise OperationFailed(problems[0])
-        self._nodes.require("sums and counts succeed", lambda: clients.total_count >= total_count)
+        self._nodes.require("sums and counts succeed", lambda: clients.count_totals_after(since) >= TOTALS_MIN)
 
     def checks(self) -> Iterator[Check]:
         clients = self._clients
@@ -194,13 +206,15 @@ class _LibraryClient:
         self._library = library
         self.activity = "nothing"
         self.last_failure = "none"
+        self.lacks_accounts = False  # between a transfer that has found that, and the next act
         self._clients = clients
 
-    def run(self, random: Random, pause: Callable[[str, Random], bool]) -> None:
+    def run(self, random: Random, callers: Callers) -> None:
         acts = (self._transfer, self._transfer, self._load, self._query, self._sum, self._count)
         with contextlib.closing(self._library):
-            while pause(self._name, random):
-                act = random.choice(acts)
+            while callers.pause(self._name, random):
+                act = self._transfer if callers.is_awaited(self._name) else random.choice(acts)
+                self.lacks_accounts = False
                 self.activity = f"{act.__name__.lstrip('_')} since {time.monotonic():.3f}"
                 try:
                     act(random)
@@ -220,17 +234,19 @@ class _LibraryClient:
 
         def change(accounts: Accounts) -> None:
             if attempts:
-                self._clients.end(attempts[-1], Outcome.FAILED)
+                self._clients.end(attempts.pop(), Outcome.FAILED)
+            self.lacks_accounts = None in accounts.values()
+            if self.lacks_accounts:
+                return
             transfer = self._begin("transfer")
             attempts.append(transfer)
-            if None in accounts.values():
-                return
             for id, changed in apply_transfer(transfer, {id: accounts[id] for id in ids[:2]}).items():
                 accounts[id].update(changed)
             transfer.reads |= {id: tuple(accounts[id]["Log"]) for id in ids[2:]}
 
         self._library.update(ids, change)
-        self._clients.end(attempts[-1], Outcome.COMMITTED)
+        if attempts:
+            self._clients.end(attempts[-1], Outcome.COMMITTED)
 
     def _load(self, random: Random) -> None:
         read = self._begin("load")

@@ -111,7 +111,9 @@ class Drill:
                 for fault in plan(self.faults, nodes.members, random):
                     victims = " and ".join(map(str, fault.victims))
                     self.say(f"round {round.number}: {fault.kind}, node {victims}, {fault.seconds:.1f} s")
+                    round.has_fault = True
                     faults.strike(fault, round)
+                    round.has_fault = False
                     outcome.faults[fault.kind] += 1
                     time.sleep(random.uniform(0, 2))
                 _work_quietly(workloads.values())
@@ -136,9 +138,10 @@ class Drill:
 
 
 def _work_quietly(workloads: Iterable[Workload]) -> None:
+    began = time.monotonic()
     time.sleep(QUIET_S)
     for workload in workloads:
-        workload.wait_for_progress()
+        workload.wait_for_progress(began)
 
 
 def memory_growth(memory: dict[int, list[int]]) -> list[str]:

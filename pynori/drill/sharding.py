@@ -83,14 +83,14 @@ class Shards(Workload):
     def _transfer(self, round: Round, client: int) -> None:
         random = round.random_for(f"shards/{client}")
         for number in count():
-            if round.stop.wait(random.random() * 0.05):
+            if not self._callers.pause("wallets", random):
                 return
             payer, payee = random.sample(ACCOUNTS, 2)
             amount = random.randint(1, 9)
             transfer = _Transfer(f"{client}-{number}", {payer: -amount, payee: amount}, time.monotonic())
             self._transfers.append(transfer)
             try:
-                self._ask(random.choice(self.nodes.members), "POST", "/bulk_docs", transfer.batch(), TIMEOUT_S)
+                self._ask(random.choice(self.nodes.members), "POST", "/bulk_docs", transfer.batch(), round.timeout_s)
                 transfer.status = 201
             except FAILURES as failure:
                 transfer.status = failure.status if isinstance(failure, RequestFailed) else 0
@@ -141,8 +141,8 @@ class Shards(Workload):
         wrong = self.nodes.settle(self._wrong_balances)
         yield Check("the balances follow from the transfers, so their sum stays", len(ACCOUNTS), wrong)
 
-    def wait_for_progress(self) -> None:
-        self._callers.wait_for_progress()
+    def wait_for_progress(self, since: float) -> None:
+        self._callers.wait_for_progress(since)
 
     def commit_counts(self) -> Mapping[str, int]:
         return self._callers.commit_counts()

@@ -89,8 +89,8 @@ class Strong(Workload):
         ids = [note.id for note in self._notes if not round.is_forgotten(note)]
         yield Check("conversions lose no write", len(ids), nodes.settle(partial(self._missing_notes, ids)))
 
-    def wait_for_progress(self) -> None:
-        self._callers.wait_for_progress()
+    def wait_for_progress(self, since: float) -> None:
+        self._callers.wait_for_progress(since)
 
     def commit_counts(self) -> Mapping[str, int]:
         return self._callers.commit_counts()

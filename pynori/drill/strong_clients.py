@@ -106,6 +106,10 @@ class StrongClients:
         """The number of sums and counts that have had a result."""
         return len(self._balance_sums) + len(self._counts)
 
+    def count_totals_after(self, start: float) -> int:
+        """Return how many of those have had it after a time."""
+        return sum(end > start for _, end, _ in self._balance_sums) + sum(done.end > start for done in self._counts)
+
     def note_sum(self, way: str, groups: Iterable[Document]) -> None:
         """Note the result of one of the queries in `sums`."""
         self._balance_sums.append((way, self._now(), _total(groups)))

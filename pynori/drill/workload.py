@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from pynori.drill.nodes import Nodes
 
 TIMEOUT_S = 2.0  # of a client's request
+PATIENT_TIMEOUT_S = 40.0  # longer than a server works on a request
 
 
 class Check(NamedTuple):
@@ -44,6 +45,17 @@ class Round:
     stop: threading.Event = field(default_factory=threading.Event)
     # The rollbacks of this round: the node, the time that its files were set back to, and the time of the rollback.
     forgotten: list[tuple[int, float, float]] = field(default_factory=list)
+    has_fault: bool = False  # at present
+    awaits_transfers: bool = False  # of some callers, for which those of all workloads rest
+
+    @property
+    def timeout_s(self) -> float:
+        """The timeout of a request that may wait for locks.
+
+        A server goes on with a request that its client has given up. On a slow machine, impatient clients would thus
+        queue batches faster than those can end. So they are impatient only during a fault.
+        """
+        return TIMEOUT_S if self.has_fault else PATIENT_TIMEOUT_S
 
     def random_for(self, whose: str) -> Random:
         """Return a generator for one client, whose numbers depend only on the seed, the round and its name."""
@@ -69,8 +81,8 @@ class Workload(ABC):
     def checks(self, round: Round) -> Iterator[Check]:
         """Check the round's observations. This is called when the clients have ended and all nodes are healthy."""
 
-    def wait_for_progress(self) -> None:  # noqa: B027
-        """Return when the running clients have got some work done, also on a busy machine. Raises: OperationFailed."""
+    def wait_for_progress(self, since: float) -> None:  # noqa: B027
+        """Return when the running clients have got some work done after a time. Raises: OperationFailed."""
 
     def commit_counts(self) -> Mapping[str, int]:
         """Return how many of the round's checked transactions each kind of client has made, if there are several."""

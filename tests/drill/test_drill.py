@@ -65,7 +65,7 @@ def test_an_unfair_lock_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
     assert outcome.problems and all("lock" in claim for _, claim in outcome.problems), outcome.problems
 
 
-@pytest.mark.serial  # A request of the drill has two seconds, which shards on a busy machine exceed.
+@pytest.mark.serial  # Its three nodes and twenty clients keep two cores busy.
 @needs_node
 def test_all_clients_pass_on_the_same_keys_with_and_without_shards(tmp_path: Path, node_modules) -> None:  # noqa: F811
     libraries = official_libraries(node_modules)
