@@ -193,6 +193,11 @@ class Host:
         if not self._control.is_closed:
             self._control.recovery.trust_files()
 
+    def excuse(self, node_ids: set[int]) -> None:
+        """After a reboot, wait no longer for these absent nodes. A shard still waits for all its other replicas."""
+        if not self._control.is_closed:
+            self._control.recovery.excuse(node_ids)
+
     def after_last_guard(self, callback: Callable[[], None]) -> None:
         """Call back when all recovery guards have ended, and their effects are durable."""
         self._control.recovery.after_last_guard(callback)

@@ -21,7 +21,7 @@ new shards are never held up by lost ones.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from functools import partial
 
 from pynori_core.keyvalue import Group, Peer
@@ -73,6 +73,14 @@ class RecoveryGuards:
             for guard in self.guards.values():
                 guard.trust_files()
             self.sweep()
+
+    def excuse(self, node_ids: Set[int]) -> None:
+        """Let the guards that a reboot has begun end without the reports of these nodes."""
+        changed = [shard for shard, guard in self.guards.items() if guard.excused_ids != node_ids]
+        if self.cause is Cause.REBOOT and changed:
+            for shard in changed:
+                self.guards[shard].excused_ids = node_ids
+            self._advance(changed)
 
     def guard_old_files(self) -> None:
         """Store that the files are old, and guard all shards until they have caught up."""

@@ -5,6 +5,12 @@ import shutil
 
 import pytest
 
+from pynori.cluster.consensus import channels
+from pynori.cluster.model.topology import WATCHER
+from pynori.cluster.recovery import folder_marks
+from pynori.errors import OperationFailed
+from pynori.runtime.net.channel import ChannelClosed
+from pynori.server.strong.service import StrongService
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_old_copies import roll_back, take_copy
@@ -32,7 +38,7 @@ def test_a_voter_that_has_kept_running_vouches_for_the_rebooted_one(tmp_path, mo
         await b.stop()
         reboot_machines(monkeypatch)
         await b.start()
-        await until(lambda: b.server.strong.host and not b.server.strong.host.summary().in_doubt)
+        await until(lambda: is_voting(b))
         await write(b, "third")
         await c.start()
         await until(lambda: stored(c, "second") and stored(c, "third"))
@@ -54,6 +60,132 @@ def test_nobody_vouches_for_an_image_from_before_the_absence(tmp_path, monkeypat
         await until(lambda: b.state.driver.transport.calls_from(a.state.driver.node_id))
         assert not b.state.recovery.trusts_rebooted_files
         assert b.state.driver.guard.is_silent
+
+    run(tmp_path, steps)
+
+
+def is_voting(node):
+    return node.server.strong.host is not None and not node.server.strong.host.summary().in_doubt
+
+
+@pytest.mark.parametrize("tags", ["ABC", "ABCD"])
+def test_a_group_waits_for_an_absent_watcher_only_if_that_has_a_replica(tmp_path, monkeypatch, tags):
+    async def steps(cluster):
+        a, b, c, d = await cluster.of(4)
+        await a.server.nodes.set_role("D", WATCHER)
+        await create(a, tags, Settings=STRONG)
+        await write(a, "first")
+        await until(lambda: all(stored(node, "first") for node in (a, b, c, d)[: len(tags)]))
+        await stop_and_mark(c, a, b)
+        await b.stop()
+        await d.stop()
+        reboot_machines(monkeypatch)
+        await b.start()
+        if "D" in tags:
+            await assert_in_doubt(b, heard=a)
+        else:
+            await until(lambda: is_voting(b))
+            await write(b, "second")
+
+    run(tmp_path, steps)
+
+
+async def stop_and_mark(absent, witness, follower):
+    """Stop a node, and wait until the follower has the witness's mark of that."""
+    node_id = absent.state.driver.node_id
+    await absent.stop()
+
+    def has_mark():
+        marks = witness.state.recovery.absences.marks()
+        return any(mark[0] == node_id and mark[2] <= follower.state.driver.applied_index for mark in marks)
+
+    await until(has_mark)
+
+
+async def assert_in_doubt(node, heard):
+    """Assert that a node's logs stay guarded, although it has the report of the running voter."""
+    await until(lambda: node.server.strong.hosting and node.server.strong.hosting.recovery._mark)
+    guards = node.server.strong.host._control.recovery.guards
+    await until(lambda: all(heard.state.driver.node_id in guard._reports for guard in guards.values()))
+    node.server.strong.hosting.recovery.follow_cluster_state()
+    assert not is_voting(node)
+
+
+async def run_without_logs(node, monkeypatch):
+    """Start a node, and stop it when the cluster's state is marked as current but the logs are not open yet."""
+    with monkeypatch.context() as patch:
+        patch.setattr(StrongService, "_open_hosting", lambda self: asyncio.sleep(0))
+        await node.start()
+        await until(lambda: folder_marks.read_mark(node.directory / "System").origin is folder_marks.Origin.SAME)
+        await node.state.driver.read_barrier()
+        await node.stop()
+
+
+@pytest.mark.parametrize("next_boot", ["another boot", "a third boot"])
+def test_vouching_outlasts_a_restart_before_the_logs_have_opened(tmp_path, monkeypatch, next_boot):
+    async def steps(cluster):
+        a, b, c = await with_strong_database(cluster)
+        await stop_and_mark(c, a, b)
+        await b.stop()
+        reboot_machines(monkeypatch)
+        await run_without_logs(b, monkeypatch)
+        monkeypatch.setattr(folder_marks, "boot_id", lambda folder: next_boot)
+        await b.start()
+        await until(lambda: is_voting(b))
+        await write(b, "second")
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("next_boot", ["another boot", "a third boot"])
+def test_a_state_that_has_caught_up_does_not_make_old_logs_look_recent(tmp_path, monkeypatch, next_boot):
+    async def steps(cluster):
+        a, b, c, _, _ = await cluster.of(5)
+        await create(a, "ABC", Settings=STRONG)
+        await write(a, "first")
+        await until(lambda: all(stored(node, "first") for node in (a, b, c)))
+        await b.stop()  # Its files are now like an image from before C has left.
+        await stop_and_mark(c, a, a)
+        reboot_machines(monkeypatch)
+        await run_without_logs(b, monkeypatch)
+        monkeypatch.setattr(folder_marks, "boot_id", lambda folder: next_boot)
+        await b.start()
+        await until(lambda: b.state.away() == ["C"] and b.state.driver.transport.calls_from(a.state.driver.node_id))
+        await assert_in_doubt(b, heard=a)
+
+    run(tmp_path, steps)
+
+
+def test_the_absence_of_a_node_that_could_only_call_is_marked(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        node_id = c.state.driver.node_id
+        await stop_and_mark(c, a, b)
+        connect = channels.connect
+
+        async def connect_to_others(url, operation, hello, *rest):
+            if hello["to"] == node_id:
+                raise ChannelClosed("a firewall is in the way")
+            return await connect(url, operation, hello, *rest)
+
+        monkeypatch.setattr(channels, "connect", connect_to_others)
+        await c.start()
+        await until(lambda: a.state.driver.transport.calls_from(node_id))
+        await stop_and_mark(c, a, b)
+
+    run(tmp_path, steps)
+
+
+def test_a_failed_resume_voting_trusts_nothing(tmp_path, monkeypatch):
+    def fail():
+        raise OperationFailed("the term cannot be stored")
+
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        monkeypatch.setattr(node.state.driver, "resume_voting", fail)
+        with pytest.raises(OperationFailed):
+            node.state.recovery.resume_voting()
+        assert not node.state.recovery.accepts_rebooted_files
 
     run(tmp_path, steps)
 
@@ -82,7 +214,7 @@ def test_a_rebooted_majority_waits_for_the_absent_voter_or_for_an_operator(tmp_p
         else:
             for node in (a, b):
                 await ask(node, "POST", "/admin/cluster/resume-voting")
-        await until(lambda: all(n.server.strong.host and not n.server.strong.host.summary().in_doubt for n in (a, b)))
+        await until(lambda: is_voting(a) and is_voting(b))
         await write(a, "second")
         await until(lambda: stored(b, "first") and stored(b, "second"))
 
@@ -106,7 +238,7 @@ def test_a_majority_does_not_serve_from_the_directories_that_it_has_left(tmp_pat
             await asyncio.gather(a.start(), b.start())
 
         await start_on(moved)
-        await until(lambda: all(n.server.strong.host and not n.server.strong.host.summary().in_doubt for n in (a, b)))
+        await until(lambda: is_voting(a) and is_voting(b))
         await write(a, "second")
         await c.stop()
         await start_on(left)

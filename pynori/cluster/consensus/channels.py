@@ -76,6 +76,7 @@ class Channels(ABC):
         # Returns a milestone for whose lack the caller is refused, or 0. It may raise Unavailable.
         self.check_ages: Callable[[dict[str, Any]], int] = lambda hello: 0
         self.on_change: Callable[[int, bool], None] = lambda node_id, is_open: None  # of the channel to a node
+        self.on_caller_lost: Callable[[int], None] = lambda node_id: None  # and no channel leads to it either
         self.on_move: Callable[[], None] = lambda: None  # a node is met at another address than the topology has
         self._tasks = Tasks()
         self._closed = False
@@ -154,6 +155,8 @@ class Channels(ABC):
 
         def lost(reason: str) -> None:
             self._incoming.pop(channel, None)
+            if isinstance(node_id, int) and self.calls_from(node_id) is None and not self.connected().get(node_id):
+                self.on_caller_lost(node_id)
 
         channel = Channel(self._receiver(node_id), lost)
         if isinstance(node_id, int) and isinstance(url, str) and url:

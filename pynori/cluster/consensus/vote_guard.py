@@ -73,6 +73,7 @@ class VoteGuard:
         self.cause = Cause.NONE  # It stays when the guard ends.
         self.floor: Floor | None = None
         self.awaited_ids: Set[int] = frozenset()  # of an only voter: the nodes whose reports it needs
+        self.excused_ids: Set[int] = frozenset()  # absent nodes that had left before the files of a reboot were written
         self.on_silence_end: Callable[[], None] = lambda: None  # The node is about to make promises again.
         self.trusts_reports = True  # False if most voters are known to have forgotten their promises
         self._log = log
@@ -197,10 +198,13 @@ class VoteGuard:
     def _take_floor_from_reports(self, own_id: int, voters: Set[int]) -> None:
         """Leave the silent stage if all other voters have reported.
 
-        Old files may lack voters that joined later, so every voter counts that any node has named.
+        Old files may lack voters that joined later, so every voter counts that any node has named. After a reboot, the
+        files are trusted if only excused voters have not reported.
         """
         other_voters = set(voters).union(self.awaited_ids, *self._voters.values()) - {own_id}
-        if not other_voters <= self._reports.keys():
+        if missing := other_voters - self._reports.keys():
+            if missing <= self.excused_ids:
+                self.trust_files()
             return
         floor = _NO_PROMISES
         for voter in other_voters:

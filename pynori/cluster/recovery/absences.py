@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Set
 from contextlib import suppress
 
+from pynori.cluster.recovery.boot_positions import Position
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import PynoriError
 from pynori.runtime.scheduling.tasks import Tasks
@@ -28,14 +29,13 @@ class Absences:
     """The marks that this node has had committed, and those that its peers have named."""
 
     def __init__(self, node: LocalNode) -> None:
-        self.log_at_start = (0, 0)  # the term and index of the last entry that this node's files had
         self._node = node
         self._tasks = Tasks()
         self._is_closed = False
         self._contact_counts: dict[int, int] = {}  # by raft id. A mark counts only if there was no contact meanwhile.
         self._marks: dict[int, Mark] = {}
         self._heard: set[int] = set()  # the peers that have called since the start
-        self._vouched: set[int] = set()  # the absent voters whose marks were in this node's files
+        self._named: dict[int, Position] = {}  # by raft id, the earliest mark of its absence that a peer has named
 
     async def close(self) -> None:
         self._is_closed = True
@@ -47,7 +47,10 @@ class Absences:
         return [mark for node_id, mark in self._marks.items() if calls_from(node_id) is None]
 
     def note_channel(self, node_id: int, is_open: bool) -> None:
-        """Note that the channel to a node was opened or lost. A watcher counts too, since it may have replicas."""
+        """Note that the channel to a node was opened, or that a channel was lost and none leads to the node.
+
+        A watcher counts too, since it may have replicas.
+        """
         self._note_contact(node_id)
         if not is_open and not self._is_closed and node_id in self._node.driver.membership.members():
             self._tasks.start("mark of an absence", self._mark(node_id, self._contact_counts[node_id]))
@@ -75,9 +78,14 @@ class Absences:
         """Take the marks in the hello of a peer."""
         self._note_contact(peer_id)
         self._heard.add(peer_id)
-        self._vouched.update(node_id for node_id, term, index in marks if self.log_at_start >= (term, index))
+        for node_id, term, index in marks:
+            self._named[node_id] = min((term, index), self._named.get(node_id, (term, index)))
 
-    def is_vouched_for(self, other_voters: Set[int]) -> bool:
-        """Return whether some voters are absent, and this node's files are from after each of them has left."""
-        absent = other_voters - self._heard
-        return bool(absent) and absent <= self._vouched
+    def left_before(self, position: Position) -> set[int]:
+        """Return the absent nodes that had already left when this node's log was at this position."""
+        return {node_id for node_id, mark in self._named.items() if mark <= position} - self._heard
+
+    def is_vouched_for(self, other_nodes: Set[int], position: Position) -> bool:
+        """Return whether some of these nodes are absent, and files at this position are from after each has left."""
+        absent = other_nodes - self._heard
+        return bool(absent) and absent <= self.left_before(position)

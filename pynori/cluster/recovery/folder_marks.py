@@ -47,6 +47,7 @@ class FolderMark:
 
     origin: Origin
     group: str = ""  # the id of the database group that owns the folder; empty for other stores and without a mark
+    earlier_boot: str = ""  # the id of the boot that has left REBOOTED files; empty if the mark is damaged
 
 
 class _Record(msgspec.Struct):
@@ -66,7 +67,8 @@ def read_mark(folder: Path) -> FolderMark:
         return FolderMark(Origin.SAME)
     except (OSError, ValueError):
         return FolderMark(Origin.REBOOTED)
-    return FolderMark(_find_origin(folder, record), record.group)
+    origin = _find_origin(folder, record)
+    return FolderMark(origin, record.group, record.boot if origin is Origin.REBOOTED else "")
 
 
 def _find_origin(folder: Path, record: _Record) -> Origin:

@@ -22,10 +22,11 @@ from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.task_definitions import all_tasks
 from pynori.cluster.recovery.absences import Absences, Mark
+from pynori.cluster.recovery.boot_positions import Position, add_position, load_positions
 from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.copy_hold import CopyHold
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
-from pynori.cluster.recovery.folder_marks import Origin, write_mark
+from pynori.cluster.recovery.folder_marks import FolderMark, Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
@@ -66,6 +67,9 @@ class StateRecovery:
         self._folder_lock = asyncio.Lock()  # held while the mark or the notes are written
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
+        self._log_at_start: Position = (0, 0)
+        self._earlier_boot = ""  # the boot that has left the files, if they are REBOOTED
+        self._boot_positions: dict[str, Position] = {}
         self._trusts_power_cuts = trusts_power_cuts  # the setting
         self._was_resumed = False  # by an operator. That also counts for the stores that open later.
         self._named_voters: set[int] = set()  # by the peers, since old files may lack some
@@ -85,7 +89,7 @@ class StateRecovery:
             return
         await self.peers.load()
         driver = self._node.driver
-        self.absences.log_at_start = driver.position[1:]
+        self._log_at_start = driver.position[1:]
         owner = str(driver.node_id)
         evidence = await asyncio.to_thread(gather_evidence, self._folder, owner)
         self._high_waters = _HighWaters(self._folder, driver.node_id)
@@ -98,6 +102,11 @@ class StateRecovery:
         if self.incarnations.check_machine():
             self._age = FileAge.OLD
         self.origin = evidence.mark.origin
+        if self._age is FileAge.REBOOTED and evidence.mark.earlier_boot:
+            self._earlier_boot = boot = evidence.mark.earlier_boot
+            self._boot_positions = await asyncio.to_thread(add_position, self._folder, boot, self._log_at_start)
+        else:
+            self._boot_positions = await asyncio.to_thread(load_positions, self._folder)
         self.conversions.renew()
         self.only_voter.load()
         await self.copy_hold.start(self.origin is Origin.COPIED and self._has_tasks(), driver.membership.members())
@@ -207,20 +216,36 @@ class StateRecovery:
             guard.trust_files()
 
     def _is_vouched_for(self, node_ids: Set[int]) -> bool:
-        return self._age is FileAge.REBOOTED and self.absences.is_vouched_for(node_ids - {self._node.driver.node_id})
+        other_ids = node_ids - {self._node.driver.node_id}
+        return self._age is FileAge.REBOOTED and self.absences.is_vouched_for(other_ids, self._log_at_start)
+
+    # ------------------------------------------------------------ the other stores after a reboot
+
+    @property
+    def accepts_rebooted_files(self) -> bool:
+        """Whether an operator has decided that the other stores go on without the absent nodes."""
+        return self._was_resumed or (self._trusts_power_cuts and self._node.driver.guard.cause is not Cause.OLD_FILES)
+
+    def excused_nodes(self, mark: FolderMark) -> set[int]:
+        """Return the absent nodes for which the Raft groups in a folder with this mark need not wait.
+
+        A folder that this run has created stands for one that the state's files may have lacked, and has their age.
+        """
+        boot = self._earlier_boot if mark.origin is Origin.SAME else mark.earlier_boot
+        if boot not in self._boot_positions or self._node.driver.guard.cause is Cause.OLD_FILES:
+            return set()
+        return self.absences.left_before(self._boot_positions[boot])
 
     @property
     def trusts_rebooted_files(self) -> bool:
-        """Whether the other stores of this node may go on after a reboot, without the nodes that are absent.
+        """Whether multi-master databases may keep their ids, without asking the nodes that are absent.
 
-        Watchers have replicas too, so somebody must vouch for their absence as well.
+        Watchers have instances too, so somebody must vouch for their absence as well.
         """
-        if self._was_resumed:
+        if self.accepts_rebooted_files:
             return True
         if self._node.driver.guard.cause is Cause.OLD_FILES:
             return False
-        if self._trusts_power_cuts:
-            return True
         node_ids = {node["id"] for node in topology.nodes(self._node.topology).values()}
         return bool(self._node.away()) and self._is_vouched_for(node_ids | self._named_voters)
 
@@ -232,8 +257,9 @@ class StateRecovery:
         The guards that a reboot has given the other stores end too. Raises OperationFailed.
         """
         was_waiting = self.only_voter.accept_files()
+        was_waiting |= self._node.driver.resume_voting()
         self._was_resumed = True
-        return self._node.driver.resume_voting() or was_waiting
+        return was_waiting
 
     def problems(self) -> list[Problem]:
         """Return what is wrong because the files of this node, or of another one, are or may be an old copy."""

@@ -244,6 +244,7 @@ class ClusterState(Replica):
         driver.transport.check_ages = self.recovery.check_hello
         driver.transport.on_missed_milestone = self.recovery.only_voter.hear_milestone
         driver.transport.on_change = self.recovery.absences.note_channel
+        driver.transport.on_caller_lost = lambda node_id: self.recovery.absences.note_channel(node_id, is_open=False)
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         self.recovery.peers.use_node_id(driver.node_id)

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.recovery.file_age import FileAge, assess_closed_files, assess_files, gather_evidence
-from pynori.cluster.recovery.folder_marks import write_mark
+from pynori.cluster.recovery.folder_marks import FolderMark, read_mark, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -101,6 +101,7 @@ class ShardRecovery:
         self._state = state
         self._clock = clock
         self._tasks = Tasks()
+        self._mark: FolderMark | None = None  # of the folder, once it has been read after a reboot
         self._cause_in_state = Cause.NONE  # why the cluster's state was guarded at the last `follow_cluster_state`
 
     def start(self, age: FileAge) -> None:
@@ -112,6 +113,12 @@ class ShardRecovery:
         elif age is FileAge.REBOOTED:
             self._host.guard_after_reboot()
             self._host.after_last_guard(self._mark_folder)
+            self._follow_trust()
+            self._tasks.start("age of the shards", self._read_mark())
+
+    async def _read_mark(self) -> None:
+        if self._folder is not None:
+            self._mark = await asyncio.to_thread(read_mark, self._folder)
             self._follow_trust()
 
     async def close(self) -> None:
@@ -136,8 +143,12 @@ class ShardRecovery:
         self._follow_trust()
 
     def _follow_trust(self) -> None:
-        if self._host.is_guarded_after_reboot and self._state.recovery.trusts_rebooted_files:
+        if not self._host.is_guarded_after_reboot:
+            return
+        if self._state.recovery.accepts_rebooted_files:
             self._host.trust_files()
+        elif self._mark is not None:
+            self._host.excuse(self._state.recovery.excused_nodes(self._mark))
 
     # ------------------------------------------------------------ for operators
 

@@ -112,6 +112,26 @@ def test_a_restart_does_not_lift_the_guards_that_a_reboot_has_given_the_shards(t
     in_process.run(tmp_path, steps)
 
 
+def test_a_running_node_vouches_for_the_shards_of_a_rebooted_one(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await a.put({b"key": b"value"})
+        await in_process.settled(a)
+        await until(b.replicas)
+        folder = b.kv.folder
+        await cluster.stop(c)
+        await until(a.state.recovery.absences.marks)
+        (mark,) = a.state.recovery.absences.marks()
+        await until(lambda: b.state.driver.applied_index >= mark[2])
+        await cluster.stop(b)
+        reboot_machines(monkeypatch)
+        await cluster.start(b)
+        await until(lambda: folder_marks.read_mark(folder).origin is folder_marks.Origin.SAME)
+        assert await b.get([b"key"]) == {b"key": b"value"}
+
+    in_process.run(tmp_path, steps)
+
+
 def test_rebooted_nodes_wait_for_the_missing_one(tmp_path, monkeypatch):
     """The other two wait for it, and warn once they stop waiting."""
 
