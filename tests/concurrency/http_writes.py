@@ -125,7 +125,9 @@ def unique_values_and_edits(caller):
     assert eventually(lambda: caller.call("POST", "bulk_docs/upsert", upsert)["Id"]) == id
     assert not caller.get("unique/suspects", rule=UNIQUE_RULE.name)["Ids"]
     wanted = {"Rule": UNIQUE_RULE.name, "Values": [[id]]}
-    (owner,) = eventually(lambda: caller.call("POST", "unique/owners", wanted)["Results"])
+    with pytest.raises(Refused, match="is not sharded"):
+        caller.call("POST", "unique/owners", wanted)
+    (owner,) = caller.get("docs", id=id)["Results"]
     assert owner["Count"] == 2
     return stable([owner, caller.get("unique")])
 
