@@ -188,7 +188,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
-    keeps_permissions and notes_kept_files, which may be missing.
+    keeps_permissions, notes_kept_files and notes_multi_master, which may be missing.
     """
     record = view.get("records", to_lower(fields["name"]))
     if record is None:
@@ -207,6 +207,8 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     removed = [tag for tag in nodes if tag not in fields["spared"]]
     if fields["hard"] and removed:
         instance_files.note_unremoved(view, record, removed, index, {})
+        if fields.get("notes_multi_master"):
+            instance_files.note_multi_master(view, record, index)
     if fields.get("notes_kept_files"):
         kept_files.note(view, record, [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]], index)
     return True

@@ -92,9 +92,14 @@ def note_unremoved(
         new_note["folders"] = other_spellings
     if is_strong(record):
         new_note["strong"] = index
-    elif setting_of(record) == EVENTUAL:
-        new_note["multi_master"] = index
     view.put("deleting", key, new_note)
+
+
+def note_multi_master(view: View, record: Mapping[str, Any], index: int) -> None:
+    """Mark the deletion at `index`, after `note_unremoved`, if its database had chosen multi-master."""
+    if setting_of(record) == EVENTUAL and not is_strong(record):
+        key = to_lower(record["DatabaseName"])
+        view.put("deleting", key, {**view.get("deleting", key), "multi_master": index})
 
 
 def forget_node(view: View, tag: str) -> None:

@@ -229,6 +229,8 @@ class DatabaseRecords:
         restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
+        if hard:
+            fields["notes_multi_master"] = True
         if keeps_permissions:
             fields["keeps_permissions"] = True
         # This node spares itself only if it runs in memory, and then it has no files to keep.
