@@ -312,7 +312,7 @@ def main() -> None:
     parser.add_argument("--mongod", help="MongoDB's server program; this needs the package pymongo")
     parser.add_argument("--seconds", type=float, default=2, help="of one round")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--release", default="0.4.0", help="a version, a tag or a commit")
+    parser.add_argument("--release", default="f0c75fc1", help="a version, a tag or a commit")
     parser.add_argument("--tries", type=int, default=3, help="of each fault")
     parser.add_argument("--databases", type=int, default=1_000)
     parser.add_argument("--settle-seconds", type=float, default=45, help="between the last write and the idle time")
