@@ -9,7 +9,10 @@ static class Failover
             session.Store(new Product { Name = "Before" }, "products/1");
             session.SaveChanges();
         }
-        var inbox = new Inbox<DocumentChange>((await store.Changes().EnsureConnectedNow()).ForDocument("products/2"));
+        // When notifications fail over, the client reloads its topology and forgets which nodes have failed.
+        // A request of the same store that fails over at that moment gives up, so they get a store of their own.
+        using var listener = new DocumentStore { Urls = store.Urls, Database = store.Database }.Initialize();
+        var inbox = new Inbox<DocumentChange>((await listener.Changes().EnsureConnectedNow()).ForDocument("products/2"));
         var (_, preferred) = await store.GetRequestExecutor().GetPreferredNode();
         Ask($"kill {preferred.Url}");
 
