@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 from click.testing import CliRunner
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 import pynori
 from pynori import errors
@@ -166,6 +166,16 @@ def test_the_studio_creates_and_revokes_tokens(cluster: Proxied, page: Page) -> 
     press(page, "Sign out")
     expect(page.get_by_role("heading", name="Sign in to Pynori")).to_be_visible()
     assert page.context.cookies() == []
+
+
+def test_a_refusal_that_arrives_after_the_sign_in_does_not_sign_out(cluster: Proxied, page: Page) -> None:
+    held: list[Route] = []
+    page.route("**/certificates/whoami", lambda route: route.continue_() if held else held.append(route))
+    visit(page, cluster.urls[0], "server", view="Tokens")
+    with page.expect_response(lambda response: response.url.endswith("/build/version") and response.ok):
+        sign_in(page, cluster.admin)
+    held[0].fulfill(status=401, headers={"Pynori-Error": "unauthenticated"}, json={"Message": "There is no token."})
+    expect(page.get_by_role("contentinfo")).to_contain_text("Token admin")
 
 
 def test_the_studio_keeps_typed_work_when_its_token_ends(cluster: Proxied, page: Page) -> None:

@@ -4,7 +4,7 @@ import { Problem } from "./parts/basics";
 import { Dialog } from "./parts/Dialog";
 import { Field } from "./parts/Field";
 import { announceFailure } from "./parts/performing";
-import { askOnce, needsSignIn, refresh, signedOutFailures } from "./server";
+import { askOnce, noteSignIn, signedOutFailures } from "./server";
 
 const TOKEN = /^pynori_\w+$/;
 
@@ -20,9 +20,7 @@ function TokenForm() {
     const headers = { Authorization: `Bearer ${token.trim()}` };
     const { error } = await askOnce({ method: "POST", path: "session", headers });
     setState({ error });
-    if (error) return;
-    needsSignIn.value = false;
-    refresh();
+    if (!error) noteSignIn();
   }
 
   return (

@@ -84,9 +84,17 @@ export const needsSignIn = signal(false);
 /** Counts the calls other than GET that failed for that reason. */
 export const signedOutFailures = signal(0);
 const round = signal(0);
+let signInCount = 0;
 
 /** Makes every `useAnswer` on the page send its call again. */
 export const refresh = () => void round.value++;
+
+/** Says that the server has accepted a token, so that the calls that wait for one go on. */
+export function noteSignIn() {
+  signInCount++;
+  needsSignIn.value = false;
+  refresh();
+}
 
 /** The number of refreshes so far. A component that calls this is drawn again after each. */
 export const refreshes = () => round.value;
@@ -159,8 +167,10 @@ function untilSignedIn(abort?: AbortSignal): Promise<void> {
 export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   for (;;) {
     if (!needsSignIn.peek()) {
+      const signInsBefore = signInCount;
       const answer = await askOnce<Value>(call, abort);
       if (!UNAUTHENTICATED_CODES.includes(answer.headers?.get("Pynori-Error") ?? "")) return answer;
+      if (signInCount !== signInsBefore) continue; // the refusal is older than the token
       needsSignIn.value = true;
     }
     if (methodOf(call) !== "GET" || call.isPartOfChange) signedOutFailures.value++;
