@@ -468,12 +468,12 @@ class ShardInstance:
         return partial(_is_in_bitmap, self._buckets)
 
     async def fetch(self, ids: Sequence[str], has_json: bool = True, moment_id: str = "") -> list[Fetched]:
-        source = MomentSource(self.shards, self.shards.map, moment_id) if moment_id else None
+        source = MomentSource(self.shards, self.shards.map_at(moment_id), moment_id) if moment_id else None
         return [document async for document in fetched_in_order(self.shards, ids, has_json, source)]
 
     async def ask(self, id: str, question: str, moment_id: str = "") -> bytes:
         call = (ASK_MOMENT_CALL, moment_id, question) if moment_id else ("question", question)
-        result: bytes = await self.shards.retrying(lambda: self.shards.call(self.shards.map.shard_of(id), *call))
+        result: bytes = await self.shards.call_owner(id, moment_id, *call)
         return result
 
     async def last_taken_in_each(self, prefix: str, suffix: str, low: int, high: int) -> list[int | None] | None:

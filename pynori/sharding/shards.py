@@ -4,7 +4,8 @@ The *Members* of a shard are its up-to-date instances, in a fixed order. Every n
 responds, because members that write at the same time undo each other's work.
 
 The *map* says which shard owns which buckets, and on which nodes it is. `ShardMoved` means that a call was not carried
-out and may succeed with a newer map, and `Shards.retrying` repeats work that raises it.
+out and may succeed with a newer map, and `Shards.retrying` repeats work that raises it. It is also the error of a read
+whose snapshot in a shard is gone. Only the whole read can be repeated then, so nothing within it may use `retrying`.
 """
 
 from __future__ import annotations
@@ -86,16 +87,21 @@ class Network(Protocol):
 class Shards:
     """The shards of one database, as one node calls them. Belongs to one event loop."""
 
-    __slots__ = ("database", "network")
+    __slots__ = ("database", "held_maps", "network")
 
     def __init__(self, network: Network, database: str) -> None:
         self.network = network
         self.database = database
+        self.held_maps: dict[str, ShardMap] = {}  # for each moment that a read has leased here, the map at that time
 
     @property
     def map(self) -> ShardMap:
         """The present map. Work that needs several shards reads it once."""
         return self.network.map_of(self.database)
+
+    def map_at(self, moment_id: str) -> ShardMap:
+        """Return the map whose shards hold a moment. A resharding keeps those until their last reader has ended."""
+        return self.held_maps.get(moment_id) or self.map
 
     def nodes_of(self, shard: Shard) -> list[str]:
         """Return the nodes of a shard's Members, in the order in which they are tried."""
@@ -114,6 +120,25 @@ class Shards:
     async def call_each(self, shards: Iterable[Shard], name: str, *arguments: Any) -> list[Any]:
         """Make the same reading call to some shards at once, and return their results in order."""
         return await together(self.call(shard, name, *arguments) for shard in shards)
+
+    async def call_holder(self, shard: Shard, holder: Instance, name: str, *arguments: Any) -> Any:
+        """Continue a read on the instance that has its snapshot. Raises ShardMoved if that instance is gone."""
+        try:
+            return await self.network.send(holder, name, arguments)
+        except Unavailable as error:
+            if not may_fail_over(error, holder, writes=False):
+                raise
+            raise ShardMoved(
+                f"{shard.title} has become unavailable during the read (node {holder.node}: {error.message})"
+            ) from error
+
+    async def call_owner(self, id: str, moment_id: str, name: str, *arguments: Any) -> Any:
+        """Make a reading call to the shard of a document. It waits for a move, unless it reads a held moment."""
+
+        def call() -> Awaitable[Any]:
+            return self.call(self.map_at(moment_id).shard_of(id), name, *arguments)
+
+        return await (call() if moment_id else self.retrying(call))
 
     async def reach(
         self, shard: Shard, send: Callable[[Instance], Awaitable[Result]], writes: bool

@@ -7,6 +7,7 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
+from urllib.parse import quote
 from urllib.request import urlopen
 
 import pytest
@@ -411,6 +412,18 @@ def test_a_long_stream_keeps_its_snapshots_and_can_be_cancelled(db):
         db.ask("DELETE", "/docs", id=f"things/{count - 1}")
         db.reshard("split", shard=2)
         assert [json.loads(line)["Item"]["Serial"] for line in stream.readlines()[1:]] == list(range(count))
+
+
+def test_a_stream_that_has_begun_loads_from_its_snapshots_after_a_split(db):
+    count = 3_000
+    owners = [db.id_in(shard, "owners/") for shard in range(3)]
+    db.store({id: {"Text": "x" * 8_000} for id in owners}, "Owners")  # The stream exceeds the buffers of its sockets.
+    db.store({f"things/{number}": {"Owner": owners[number % 3]} for number in range(count)})
+    query = "from Things as t select { Text: load(t.Owner).Text, Likes: counter(t.Owner, 'Likes') }"
+    with urlopen(f"{db.url}/databases/{db.name}/streams/queries?format=jsonl&query={quote(query)}") as stream:
+        db.store({id: {"Text": "later"} for id in owners}, "Owners")
+        db.reshard("split", shard=1)
+        assert [len(json.loads(line)["Item"]["Text"]) for line in stream.readlines()[1:]] == [8_000] * count
 
 
 def test_a_query_names_the_shard_that_is_down(own_cluster):

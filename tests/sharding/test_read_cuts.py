@@ -45,6 +45,50 @@ def repeating(*writes):
         writer.result()
 
 
+def test_a_query_that_sees_a_write_sees_the_earlier_writes_of_other_shards(db):
+    ids = [db.id_in(shard) for shard in (0, 2, 1)]
+    db.store({id: {"Number": 0} for id in ids})
+
+    def write_in_order(number):
+        for id in ids:
+            db.store({id: {"Number": number}})
+
+    with repeating(write_in_order):
+        for _ in range(5 * ROUNDS):
+            found = {thing["@metadata"]["@id"]: thing["Number"] for thing in db.query("from Things")["Results"]}
+            first, second, third = map(found.get, ids)
+            assert first >= second >= third >= first - 1
+
+
+def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
+    db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE]})
+    db.query("from index Balances")
+    db.ask("POST", "/admin/indexes/stop")
+    db.store({"accounts/1": {"Balance": 1}}, "Accounts")
+    query = {"Query": "from index Balances"}
+    brief_wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.1"}
+    facets = {"Query": "from index Balances select facet(Bank)"}
+    for body in (query, query | brief_wait, facets, facets | brief_wait):
+        refusal = db.send("POST", "/queries", body)
+        assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
+        assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
+    for body in (query | brief_wait, facets | brief_wait):
+        timeout = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"}).json
+        assert (timeout["IsStale"], timeout["Results"]) == (True, [])
+    for members, headers in (
+        ({}, STALE),
+        ({"AllowStale": True}, {}),
+        ({"QueryParameters": {"__allowStale": True}}, {}),
+    ):
+        response = db.send("POST", "/queries", query | members, headers).json
+        assert (response["IsStale"], response["Results"]) == (True, [])
+    with pynori.open(f"{db.url}/{db.name}", allow_stale=True) as database:
+        assert database.query("from index Balances").is_stale
+
+
+# The tests below share `bank`, whose writers run until the module ends and would slow down any other test.
+
+
 def increment(id, delta):
     operation = {"Type": "Increment", "CounterName": "Moved", "Delta": delta}
     return {"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [operation]}}
@@ -168,44 +212,3 @@ def test_no_count_sees_half_of_a_batch(bank):
         assert db.query("from Tokens limit 0")["TotalResults"] == 1
         assert db.ask("GET", "/collections/stats")["Collections"]["Tokens"] == 1
         assert db.ask("GET", "/stats")["CountOfDocuments"] == 4
-
-
-def test_a_query_that_sees_a_write_sees_the_earlier_writes_of_other_shards(db):
-    ids = [db.id_in(shard) for shard in (0, 2, 1)]
-    db.store({id: {"Number": 0} for id in ids})
-
-    def write_in_order(number):
-        for id in ids:
-            db.store({id: {"Number": number}})
-
-    with repeating(write_in_order):
-        for _ in range(5 * ROUNDS):
-            found = {thing["@metadata"]["@id"]: thing["Number"] for thing in db.query("from Things")["Results"]}
-            first, second, third = map(found.get, ids)
-            assert first >= second >= third >= first - 1
-
-
-def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
-    db.ask("PUT", "/admin/indexes", {"Indexes": [BY_BALANCE]})
-    db.query("from index Balances")
-    db.ask("POST", "/admin/indexes/stop")
-    db.store({"accounts/1": {"Balance": 1}}, "Accounts")
-    query = {"Query": "from index Balances"}
-    brief_wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:00:00.1"}
-    facets = {"Query": "from index Balances select facet(Bank)"}
-    for body in (query, query | brief_wait, facets, facets | brief_wait):
-        refusal = db.send("POST", "/queries", body)
-        assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
-        assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
-    for body in (query | brief_wait, facets | brief_wait):
-        timeout = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"}).json
-        assert (timeout["IsStale"], timeout["Results"]) == (True, [])
-    for members, headers in (
-        ({}, STALE),
-        ({"AllowStale": True}, {}),
-        ({"QueryParameters": {"__allowStale": True}}, {}),
-    ):
-        response = db.send("POST", "/queries", query | members, headers).json
-        assert (response["IsStale"], response["Results"]) == (True, [])
-    with pynori.open(f"{db.url}/{db.name}", allow_stale=True) as database:
-        assert database.query("from index Balances").is_stale

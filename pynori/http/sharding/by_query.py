@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.cluster.model.sharding import Shard
-from pynori.errors import OperationCanceled, OperationFailed, PynoriError, ShardMoved, Unavailable
+from pynori.errors import OperationCanceled, OperationFailed, PynoriError, ShardMoved, ShardUnavailable, Unavailable
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import queries
@@ -194,21 +194,31 @@ class _Run:
 
     async def _process_all(self) -> dict[str, Any]:
         shards = self._shards
-        options = self._order.options
-        clock = self._server.clock
-        details: Details = []
-        async with aclosing(await shards.retrying(partial(open_for_ids, self._server, shards, self._request))) as query:
-            by_query.refuse_groups(query.finds_groups)
-            by_query.refuse_stale(query.facts, options)
-            self._operation.progress = {"Processed": 0, "Total": query.facts.total}
-            async for ids in id_batches(query, min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)):
-                began_ms = clock.monotonic_ms()
-                self._total = query.facts.total
-                details += (await self._process(ids))[: BY_QUERY_DETAILS_MAX - len(details)]
-                await by_query.keep_pace(len(ids), options.operations_max, clock.monotonic_ms() - began_ms)
+        details = await shards.retrying(self._process_matches)
         if (index_wait := self._order.index_wait) is not None:
             await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), WAIT_CALL, *index_wait))
         return by_query.result_of(self._request, self._processed, self._skipped_count, self._changed_count, details)
+
+    async def _process_matches(self) -> Details:
+        """Run the query and write its batches. Raises ShardMoved only before the first batch."""
+        options = self._order.options
+        clock = self._server.clock
+        details: Details = []
+        async with aclosing(await open_for_ids(self._server, self._shards, self._request)) as query:
+            by_query.refuse_groups(query.finds_groups)
+            by_query.refuse_stale(query.facts, options)
+            self._operation.progress = {"Processed": 0, "Total": query.facts.total}
+            try:
+                async for ids in id_batches(query, min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)):
+                    began_ms = clock.monotonic_ms()
+                    self._total = query.facts.total
+                    details += (await self._process(ids))[: BY_QUERY_DETAILS_MAX - len(details)]
+                    await by_query.keep_pace(len(ids), options.operations_max, clock.monotonic_ms() - began_ms)
+            except ShardMoved as error:
+                if not self._processed:
+                    raise
+                raise ShardUnavailable(error.message) from error
+        return details
 
     async def _process(self, ids: list[str]) -> Details:
         """Have the shards write one batch, and return its details if the client wants them."""

@@ -1,8 +1,8 @@
 """Holds one cut of the shards under an id, so that several queries read the same documents.
 
 Each shard holds its moment as an unsharded database does (`queries/pipeline/held.py`), and the orchestrator keeps no
-state for a client. After a failover or a resharding, some instance lacks the id, and refuses its part with
-PreconditionFailed.
+state for a client. After a failover or a resharding, some instance lacks the id. It then refuses a client's query with
+PreconditionFailed, while a read that has leased its moments starts again.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.held_moments import queries_in_body
 from pynori.http.handlers.queries import pipelines_of
 from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.queries.pipeline.held import is_leased_id
 from pynori.queries.request import QueryRequest
 from pynori.runtime.net.calls import Streamed
 from pynori.server.databases.open_database import OpenDatabase
@@ -33,6 +34,7 @@ from pynori.server.sharding.leases import Lease
 from pynori.server.sharding.read_cuts import HOLD_CALL, ReadCut
 from pynori.sharding.fetches import ASK_MOMENT_CALL, FETCH_MOMENT_CALL, read_documents
 from pynori.sharding.queries.shard_context import shards_of_cut
+from pynori.sharding.shards import Shards
 
 RELEASE_CALL: Final = "release moment"
 
@@ -61,18 +63,22 @@ class _Holding(AsyncIterator[bool]):
     To close it releases the moment, unless that was handed over to a client.
     """
 
-    def __init__(self, opened: OpenDatabase, id: str, holding: asyncio.Task[None], is_leased: bool) -> None:
+    def __init__(self, opened: OpenDatabase, id: str, holding: asyncio.Task[None]) -> None:
+        shards = instance_of(opened).shards
+        if is_leased_id(id):
+            shards.held_maps[id] = shards.map
         self._holding = holding
         self._is_reported = asyncio.Event()
-        self._lease = Lease(partial(self._end, opened, id, holding, is_leased, self._is_reported))
+        self._lease = Lease(partial(self._end, opened, shards, id, holding, self._is_reported))
 
     @staticmethod
     def _end(
-        opened: OpenDatabase, id: str, holding: asyncio.Task[None], is_leased: bool, is_reported: asyncio.Event
+        opened: OpenDatabase, shards: Shards, id: str, holding: asyncio.Task[None], is_reported: asyncio.Event
     ) -> None:
+        shards.held_maps.pop(id, None)
         if not holding.cancel() and not holding.cancelled():
             holding.exception()  # Otherwise asyncio would log it.
-        if is_leased or not is_reported.is_set():
+        if is_leased_id(id) or not is_reported.is_set():
             opened.held_moments.release(id)
 
     async def __anext__(self) -> bool:
@@ -86,12 +92,12 @@ class _Holding(AsyncIterator[bool]):
         await self._lease.aclose()
 
 
-async def _serve_hold(server: Server, opened: OpenDatabase, id: str, queries_json: bytes, is_leased: bool) -> Streamed:
+async def _serve_hold(server: Server, opened: OpenDatabase, id: str, queries_json: bytes) -> Streamed:
     """Return when this shard has taken its snapshot."""
     queries = msgspec.json.decode(queries_json, type=list[QueryRequest])
     pipelines_of(server, opened)
     has_snapshot = asyncio.Event()
-    hold_here = partial(opened.held_moments.hold, queries, id, has_snapshot.set, is_leased)
+    hold_here = partial(opened.held_moments.hold, queries, id, has_snapshot.set)
 
     async def hold_known_indexes() -> None:
         try:
@@ -104,7 +110,7 @@ async def _serve_hold(server: Server, opened: OpenDatabase, id: str, queries_jso
             has_snapshot.set()
 
     holding = asyncio.create_task(hold_known_indexes())
-    stream = _Holding(opened, id, holding, is_leased)
+    stream = _Holding(opened, id, holding)
     try:
         await has_snapshot.wait()
         if holding.done():

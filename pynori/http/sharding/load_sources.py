@@ -82,7 +82,7 @@ class HeldDocuments:
     async def fetch(self, shard: Shard, ids: list[str]) -> Any:
         await self._hold(shard)
         instance, snapshot_id = self._snapshots[shard.number]
-        return await self._shards.network.send(instance, isolation.FETCH_HELD_CALL, (snapshot_id, ids))
+        return await self._shards.call_holder(shard, instance, isolation.FETCH_HELD_CALL, snapshot_id, ids)
 
     async def confirm(self, wanted: Sequence[tuple[Shard, list[str]]]) -> bool:
         """Return whether the snapshots have all of each batch or none of it, as far as some ids are concerned."""

@@ -6,7 +6,8 @@ to the others.
 
 A request uses one version of the map. A shard that a resharding has replaced raises ShardMoved, and the request then
 waits and starts again with the newer map. A handler that writes must therefore not raise ShardMoved after it has
-written something.
+written something. A read that loses a shard's snapshot or stream starts again in the same way. Once its response has
+begun, the connection is cut instead.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import msgspec
 
 from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
 from pynori.documents.precedence import WHOLE_DATABASE
-from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
+from pynori.errors import DatabaseClosed, DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
 from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
@@ -30,6 +31,7 @@ from pynori.http.sharding import forwarding
 from pynori.http.sharding.forwarding import FORWARDER, ShardRequest, shard_request
 from pynori.http.sharding.pending_batches import read_after_batches
 from pynori.letters import to_lower
+from pynori.runtime.net.calls import NoResponse
 from pynori.server.sharding.read_cuts import ReadCut
 from pynori.sharding.shards import Instance, Shards, may_fail_over, together
 
@@ -263,9 +265,16 @@ async def _after_failed_forward(
 async def _again_after_move(request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:
     try:
         return await reply
-    except ShardMoved:
-        pass
+    except Unavailable as error:
+        if not _starts_again(request, error):
+            raise
     return await _after_move(request)
+
+
+def _starts_again(request: Request, error: Unavailable) -> bool:
+    """Return whether a request is repeated after an error. A stream from a shard ends with one of the last two."""
+    may_choose_shards = not request.is_write and SHARD_NUMBER not in request.query
+    return isinstance(error, ShardMoved) or (may_choose_shards and isinstance(error, DatabaseClosed | NoResponse))
 
 
 async def _after_move(request: Request) -> Answer:
@@ -276,7 +285,12 @@ async def _after_move(request: Request) -> Answer:
     async def attempt() -> Answer:
         if to_lower(request.database_name) not in request.listener.sharded:  # deleted, or its conversion was cancelled
             return await settle(request.route.call(request, True))
-        return await settle(rule.begin(request, is_repeated=True))
+        try:
+            return await settle(rule.begin(request, is_repeated=True))
+        except Unavailable as error:
+            if _starts_again(request, error):
+                raise ShardMoved(error.message) from error
+            raise
 
     network = request.server.sharding.network
     await network.next_change()

@@ -42,7 +42,13 @@ from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.leases import Lease
 from pynori.sharding.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
-from pynori.sharding.queries.members import EXTENSIONS_CALL, HELD_EXTENSIONS_CALL, SERIES_CALL, call_for_series
+from pynori.sharding.queries.members import (
+    EXTENSIONS_CALL,
+    HELD_EXTENSIONS_CALL,
+    HELD_SERIES_CALL,
+    SERIES_CALL,
+    call_for_series,
+)
 from pynori.sharding.queries.page import INDEX_CALL, NewIndex
 
 if TYPE_CHECKING:
@@ -101,6 +107,7 @@ class QueryParts:
         calls.register(EXTENSIONS_CALL, self.read_extensions)
         calls.register(HELD_EXTENSIONS_CALL, self.read_extensions, Needs.OPEN)
         calls.register(SERIES_CALL, self.read_series)
+        calls.register(HELD_SERIES_CALL, self.read_series, Needs.OPEN)
 
     async def create_index(self, opened: OpenDatabase, request_json: bytes) -> None:
         """Define the automatic index of a query for all shards, so that they do not each choose their own."""

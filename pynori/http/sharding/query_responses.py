@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
+from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded, ShardMoved
 from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response, StreamResponse, encode_json
@@ -169,10 +169,14 @@ async def with_error_at_end(pieces: Pieces, ending: bytes, request: Request) -> 
 
 async def with_failure_for_node(pieces: Pieces, request: Request) -> Pieces:
     """End a failing stream so that the Node.js client notices. See the same function in `handlers/queries.py`."""
+    size_bytes = 0
     try:
         async for piece in pieces:
+            size_bytes += len(piece)
             yield piece
     except Exception as error:
+        if isinstance(error, ShardMoved) and size_bytes < QUERY_PIECES_SIZE_BYTES:
+            raise  # `respond` has sent nothing yet, so the request starts again.
         log.error("a streamed query failed: %s", as_pynori_error(error, request.url).message)
         yield NODE_FAILURE
 

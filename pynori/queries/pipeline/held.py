@@ -4,6 +4,10 @@ The client names the queries that it knows of. Their indexes are all brought up 
 the client gets an id. Any query that one of those indexes serves, or that needs none or scans, can then run at that
 moment, one at a time. Any other is refused with PreconditionFailed, as is one whose moment has gone. The client
 then begins again with a new moment (`api/querying/one_moment.py`), so no result depends on how long a moment is held.
+
+A read of several shards *leases* its moments instead: it releases them for certain, and its client never learns their
+id. An instance that lacks such a moment raises DatabaseClosed. The caller then tries the shard's other members, and
+if none has it, starts the whole read again (`sharding/shards.py`).
 """
 
 from __future__ import annotations
@@ -41,6 +45,7 @@ if TYPE_CHECKING:
 SWEEP_MS: Final = 1_000  # between two looks for moments that their clients have abandoned
 NO_INDEX: Final = "the snapshot has no index that serves this query"
 ID_SIZE_BYTES: Final = 16
+_LEASED: Final = "leased-"  # how the id of a leased moment begins
 LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may allow only 4 KB for all header fields.
 
 
@@ -59,8 +64,12 @@ def joint_stamp(stamps: Sequence[str]) -> str:
     return sha256(listed.encode()).hexdigest()
 
 
-def new_moment_id() -> str:
-    return SystemRand().random_bytes(ID_SIZE_BYTES).hex()
+def new_moment_id(is_leased: bool = False) -> str:
+    return (_LEASED if is_leased else "") + SystemRand().random_bytes(ID_SIZE_BYTES).hex()
+
+
+def is_leased_id(id: str) -> bool:
+    return id.startswith(_LEASED)
 
 
 class HeldMoment(msgspec.Struct):
@@ -98,11 +107,7 @@ class HeldMoments:
     # ---- on the event loop
 
     async def hold(
-        self,
-        requests: Sequence[QueryRequest],
-        id: str = "",
-        on_snapshot: Callable[[], None] | None = None,
-        is_leased: bool = False,
+        self, requests: Sequence[QueryRequest], id: str = "", on_snapshot: Callable[[], None] | None = None
     ) -> str:
         """Open a moment with the indexes of some queries, not older than this call, and return its id.
 
@@ -118,12 +123,12 @@ class HeldMoments:
             if source is not None and (index := await source.find()) is not None:
                 indexes.append(index)
         indexes = list({index.latest: None for index in indexes})
-        if is_leased and all(request.wait_ms is None for request in requests):
+        if is_leased_id(id) and all(request.wait_ms is None for request in requests):
             _refuse_stopped(indexes)
         try:
             async with asyncio.timeout((end_ms - self._clock.monotonic_ms()) / 1_000 if indexes else None):
                 moment = await self._open(indexes, on_snapshot)
-                moment.is_leased = is_leased
+                moment.is_leased = is_leased_id(id)
                 return self._keep(moment, id or new_moment_id())
         except TimeoutError:
             raise _still_stale(max(indexes, key=lambda index: index.latest.is_stale())) from None
@@ -165,10 +170,14 @@ class HeldMoments:
         return held
 
     def _keep(self, moment: HeldMoment, id: str) -> str:
-        """Give a moment its id, or close it and raise if it cannot be held."""
+        """Give a moment its id, or close it and raise if it cannot be held.
+
+        Leased moments are counted apart, so that those which clients have abandoned stop no ordinary read.
+        """
         with self._lock:
             is_closed = self._is_closed
-            is_kept = not is_closed and len(self._moments) < limits.QUERY_SNAPSHOTS_MAX
+            count = sum(other.is_leased == moment.is_leased for other in self._moments.values())
+            is_kept = not is_closed and count < limits.QUERY_SNAPSHOTS_MAX
             if is_kept:
                 self._moments[id] = moment
         if is_kept:
@@ -250,6 +259,8 @@ class HeldMoments:
 
     def _find(self, id: str) -> HeldMoment:
         moment = self._moments.get(id)
+        if moment is None and is_leased_id(id):
+            raise DatabaseClosed("it does not hold the snapshot with which the read began")
         if moment is None:
             raise PreconditionFailed("the snapshot is not held by this node, or has been released")
         return moment

@@ -301,7 +301,7 @@ async def plan_merged_query(server: Host, opened: OpenDatabase, request: QueryRe
     planned.shards = shards
     moment_id = request.moment_id if parts.held is None else parts.held.id
     if moment_id and follows_references(request):
-        planned.held_source = MomentSource(shards, shards.map, moment_id)
+        planned.held_source = MomentSource(shards, shards.map_at(moment_id), moment_id)
     if parts.held is not None and planned.held_source is not None:
         planned.keep(parts.held)
     elif parts.held is not None:

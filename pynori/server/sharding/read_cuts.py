@@ -143,7 +143,7 @@ class ReadCut:
                     opened = await open_at(held.id)
                     unused.pop_all()
                 return opened, held
-            except PreconditionFailed as error:  # An index was replaced, or a shard has failed over.
+            except PreconditionFailed as error:  # An index was replaced, or a shard has no room for a snapshot.
                 if loop.time() > deadline:
                     raise IndexIsStale(f"the shards cannot hold a common snapshot: {error.message}") from error
             await asyncio.sleep(_RETRY_S)
@@ -157,10 +157,10 @@ class ReadCut:
             raise IndexIsStale(f"{error.message} {_STALE_ADVICE}") from error
 
     async def _take_snapshots(self, queries_json: bytes, is_leased: bool) -> HeldCut:
-        held = HeldCut()
+        held = HeldCut(is_leased)
 
         async def take(shard: Shard) -> None:
-            held.leases.append(await self._shards.call(shard, HOLD_CALL, held.id, queries_json, is_leased))
+            held.leases.append(await self._shards.call(shard, HOLD_CALL, held.id, queries_json))
 
         try:
             await together(map(take, self._members))
@@ -173,8 +173,8 @@ class ReadCut:
 class HeldCut:
     """The moments that some shards hold under one id."""
 
-    def __init__(self) -> None:
-        self.id = new_moment_id()
+    def __init__(self, is_leased: bool) -> None:
+        self.id = new_moment_id(is_leased)
         self.leases: list[Streamed] = []  # Each has one item, when the indexes have reached the snapshot.
 
     async def aclose(self) -> None:
@@ -213,13 +213,13 @@ async def open_at_cut(
 
     Only a query that allows it, or that reads a single shard, may be stale.
     """
-    if request.moment_id or len(shards.map.shards) == 1:
+    if request.moment_id:
         return await open_query(request)
     reads_later = follows_references(request)
     if reads_later:
         members = shards_of_cut(shards.map, [request])
     cut = ReadCut(shards, members, [collection_of(parsed(request))], rand)
-    if len(members) == 1:
+    if len(members) == 1 and not reads_later:
         await cut.wait_for_batches()
         return await open_query(request)
     loop = asyncio.get_running_loop()
@@ -228,7 +228,8 @@ async def open_at_cut(
         first = await open_query(request)  # It also creates the index, and raises the errors of the query.
         unused.push_async_callback(first.aclose)
         may_be_current = not (first.is_stale or reads_later)
-        if (first.is_stale and request.allows_stale) or (may_be_current and await cut.is_current(first.stamps)):
+        may_be_stale = request.allows_stale or len(members) == 1
+        if (first.is_stale and may_be_stale) or (may_be_current and await cut.is_current(first.stamps)):
             unused.pop_all()
             return first
         if first.is_stale and loop.time() >= wait_end:

@@ -20,7 +20,6 @@ from typing import Any, Final
 import msgspec
 
 from pynori.cluster.model.sharding import Shard
-from pynori.errors import ShardUnavailable, Unavailable
 from pynori.queries.results.execution import ROW_ERRORS
 from pynori.queries.sharding.part import Batch, Members, Opening, Outcome
 from pynori.runtime.net.calls import Items, Streamed, close_items
@@ -92,15 +91,9 @@ class Cursor:
     async def _call(self, name: str, *arguments: Any) -> Any:
         assert self._lease is not None, "a part that has ended has sent all that the page can need"
         shown, self.shown = self.shown, []
-        try:
-            return await self._shards.network.send(
-                self._instance, name, (self._part_id, self.position, shown, *arguments)
-            )
-        except Unavailable as error:
-            raise ShardUnavailable(
-                f"{self.shard.title} has become unavailable during the query "
-                f"(node {self._instance.node}: {error.message})"
-            ) from error
+        return await self._shards.call_holder(
+            self.shard, self._instance, name, self._part_id, self.position, shown, *arguments
+        )
 
 
 Match = tuple[Cursor, int, Outcome]  # with its position in the cursor

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 EXTENSIONS_CALL: Final = "query extensions"
 HELD_EXTENSIONS_CALL: Final = "extensions at moment"
 SERIES_CALL: Final = "query series"
+HELD_SERIES_CALL: Final = "series at moment"
 
 _decode_extensions = msgspec.json.Decoder(dict[str, dict[str, msgspec.Raw] | list[msgspec.Raw]]).decode
 
@@ -96,7 +97,8 @@ async def call_for_series(
     from pynori.queries.results.series_query import SeriesResult  # slow to import
 
     arguments = (encode_request(request), key, id, bound_json)
-    result = await shards.retrying(lambda: shards.call(shards.map.shard_of(owner_id), SERIES_CALL, *arguments))
+    name = HELD_SERIES_CALL if request.moment_id else SERIES_CALL
+    result = await shards.call_owner(owner_id, request.moment_id, name, *arguments)
     return msgspec.convert(result, SeriesResult)
 
 
