@@ -18,6 +18,7 @@ from pynori.client.node import Node
 from pynori.embed.abandoned import AbandonedWrite
 from pynori.embed.channel import Channel
 from pynori.embed.held import Held
+from pynori.embed.joined import Joined
 from pynori.embed.parts import EmbeddedParts
 from pynori.runtime.scheduling.waits import run_blocking
 
@@ -46,6 +47,7 @@ class Round:
         self._abandoned = threading.Event()
         self._step_ended = threading.Event()
         self._late_request = None
+        self._is_stuck = False
 
     async def run(self, call):
         async def interruptible():
@@ -63,6 +65,7 @@ class Round:
         self.released.set()
         if self.is_reached:
             assert await asyncio.to_thread(self._step_ended.wait, 60)
+        assert not self._is_stuck, "a call has waited for the abandoned one in a way that is not in WAITS"
         if self._late_request is not None:
             self._late_request()
 
@@ -96,7 +99,7 @@ class Round:
         else:
             while not self._abandoned.wait(0.001):  # A signal that comes just before a wait does not end it.
                 signal.pthread_kill(threading.main_thread().ident, signal.SIGURG)
-        assert run_blocking(self.released.wait, 60)
+        self._is_stuck = not run_blocking(self.released.wait, 60)  # Nobody would see an error of this thread.
 
     def handle_signal(self, frame):
         if self.is_reached and not self._abandoned.is_set() and frame.f_globals["__name__"].startswith("pynori."):
@@ -114,6 +117,7 @@ class Sweep:
             monkeypatch.setattr(kind, name, self._with_points(getattr(kind, name), kind is Node))
         for kind, name in WAITS:
             monkeypatch.setattr(kind, name, self._releasing(getattr(kind, name)))
+        monkeypatch.setattr(Joined, "_backend_or_channel", self._releasing_a_handshake(Joined._backend_or_channel))
 
     def __iter__(self):
         for number in itertools.count():
@@ -132,3 +136,13 @@ class Sweep:
             return wait(leftover)
 
         return release_and_wait
+
+    def _releasing_a_handshake(self, connect):
+        """Connections are made one at a time, so a call also waits for one that is held up while it connects."""
+
+        def release_and_connect(joined):
+            if joined._connecting.locked():
+                self.round.released.set()
+            return connect(joined)
+
+        return release_and_connect

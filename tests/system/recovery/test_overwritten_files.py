@@ -200,7 +200,7 @@ def test_a_checkpoint_does_not_overtake_a_slow_copy_taken_since_the_last_one(tmp
             with pytest.raises(StorageFailed, match=LOSS):
                 db.checkpoint()
         with pytest.raises(DatabaseInUse, match=r"still has data\.pynori open for writing"):
-            pynori.open(folder, **options)
+            pynori.open(folder, timeout=0.5, **options)
         target.write(older[PAGE_BYTES:])
     assert versions_in(folder, **options) == [2] * 300
     assert not (folder / "overwritten").exists()
