@@ -23,7 +23,15 @@ from pynori.api.database import Database
 from pynori.api.options import Keywords, Options
 from pynori.api.records import Written
 from pynori.embed.held import Held
-from pynori.embed.store import MEMORY, NODE_TAG, bind_folder, disk_errors, is_member_folder, make_store
+from pynori.embed.store import (
+    MEMORY,
+    NODE_TAG,
+    bind_folder,
+    data_directory_of,
+    disk_errors,
+    is_member_folder,
+    make_store,
+)
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.reporting.callers import warn_caller
@@ -50,7 +58,9 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     directory = Path(os.path.expanduser(text) if not os.path.lexists(text) else text)
     folder = bind_folder(directory, options.create and not options.read_only)
     with disk_errors(directory):
-        is_member = is_member_folder(directory, options.database_key)
+        # Looking first costs a second opening. Outside a data directory, `open_store` refuses a writer instead.
+        is_served = data_directory_of(directory.resolve()) or data_directory_of(directory.absolute())
+        is_member = is_served is not None and is_member_folder(directory, options.database_key)
         if is_member or options.read_only:
             from pynori.embed.reader import MemberReader, Reader
 

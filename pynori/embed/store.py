@@ -141,23 +141,16 @@ def server_indexes_of(directory: Path) -> Path:
 
 
 def is_member_folder(directory: Path, key: Key | None) -> bool:
-    """Return whether a folder is a member of a strong database, without changing it.
+    """Return whether a folder has the files of a member of a strong database, without changing it.
 
+    Only the files say so. The path cannot, since a symbolic link may lead to any folder, and a copy may be put back.
     The result is False if the files cannot be read now. Opening them then reports why.
     """
-    if not _is_instance(directory):
-        return False
     try:
         with closing(DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=True)) as store:
             return _follows_log(store)
     except EngineError:
         return False
-
-
-def _is_instance(directory: Path) -> bool:
-    """Return whether a server would open this folder, to which or from which a symbolic link may lead."""
-    paths = (directory.absolute(), directory.resolve())
-    return any(path.suffix != ".old" and data_directory_of(path) is not None for path in paths)
 
 
 def _follows_log(store: DocumentStore) -> bool:
@@ -166,10 +159,10 @@ def _follows_log(store: DocumentStore) -> bool:
 
 def _require_reading_of_member(store: DocumentStore, directory: Path, read_only: bool) -> None:
     """Raise ReadOnly if a member of a strong database is opened for writing, since its node would drop the writes."""
-    if not _follows_log(store) or not _is_instance(directory):
+    if not _follows_log(store):
         return
     if not read_only:
-        raise ReadOnly(f"{directory}: {MEMBER_REFUSAL} Nothing was changed.")
+        raise ReadOnly(f"{directory}: {MEMBER_REFUSAL} Nothing was changed. To read it, pass read_only=True.")
     warnings.warn(
         f"'{directory}' is a member of a strong database. It is read-only, and may lack the latest commits.",
         OneMemberWarning,

@@ -8,6 +8,7 @@ import time
 import pytest
 
 import pynori
+from pynori.embed import store
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, put
 from tests.strong.clusters import STRONG, create_only_voter, leave_only_voter
@@ -55,7 +56,11 @@ def test_one_node_after_another_loses_files_and_no_write_is_lost(own_cluster, tm
     assert documents_of(database).keys() == {"things/1", "things/2", "things/3"}
 
 
-def test_a_written_copy_that_replaces_the_folder_of_a_member_is_not_served_as_agreed(own_cluster, tmp_path):
+def test_a_written_copy_that_replaces_the_folder_of_a_member_is_not_served_as_agreed(
+    own_cluster, tmp_path, monkeypatch
+):
+    """`pynori.open` refuses such a write, but files may have got one from a program that did not."""
+    monkeypatch.setattr(store, "_follows_log", lambda _: False)
     first, second, _ = own_cluster.nodes
     shared = own_cluster.create(0, 3, Settings=STRONG)
     only = create_only_voter(own_cluster)

@@ -65,11 +65,20 @@ def test_a_program_reads_a_member_and_changes_no_file(folder: Path, tmp_path: Pa
         pynori.open(logs_beside(folder))
 
 
-def test_the_copies_that_the_refusal_names_can_be_written(folder: Path, tmp_path: Path) -> None:
-    shutil.copytree(folder, tmp_path / "by hand")
-    run("copy", folder, tmp_path / "by command", code=exit_codes.PARTLY_DONE)
-    for name in ("by hand", "by command"):
-        with pynori.open(tmp_path / name) as db:
+def test_the_files_of_a_member_take_no_write_wherever_they_are(folder: Path, tmp_path: Path) -> None:
+    """A server may reach them through a symbolic link, and `Shop.old` is a valid name of a database."""
+    elsewhere = shutil.copytree(folder, tmp_path / "Shop.old")
+    with pytest.raises(errors.ReadOnly, match=r"pynori copy.*read_only=True"):
+        pynori.open(elsewhere)
+    with pytest.warns(UserWarning, match="may lack the latest commits"), pynori.open(elsewhere, read_only=True) as db:
+        assert db.get("things/1") == {"n": 1}
+
+
+def test_the_copy_that_the_refusal_names_can_be_written(folder: Path, tmp_path: Path) -> None:
+    elsewhere = shutil.copytree(folder, tmp_path / "elsewhere")
+    for number, source in enumerate((folder, elsewhere)):
+        run("copy", source, tmp_path / str(number), code=exit_codes.PARTLY_DONE)
+        with pynori.open(tmp_path / str(number)) as db:
             db.put("things/2", {})
             assert db.get("things/1") == {"n": 1}
 
@@ -77,6 +86,7 @@ def test_the_copies_that_the_refusal_names_can_be_written(folder: Path, tmp_path
 def test_a_c_program_writes_neither_to_a_member_nor_to_its_logs(folder: Path, tmp_path: Path) -> None:
     (source := tmp_path / "writer.c").write_text(WRITER)
     program = compile_program(source, tmp_path / "writer")
-    done = bare(str(program), str(folder), str(logs_beside(folder)))
-    of_member, of_logs = done.stdout.splitlines()
-    assert "member of a strong database" in of_member and "server's data directory" in of_logs
+    for path in (folder, shutil.copytree(folder, tmp_path / "Shop.old")):
+        done = bare(str(program), str(path), str(logs_beside(folder)))
+        of_member, of_logs = done.stdout.splitlines()
+        assert "member of a strong database" in of_member and "server's data directory" in of_logs

@@ -7,7 +7,7 @@ way, batches, snapshots; closing is refused while there are any.
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.stdio cimport snprintf
-from libc.string cimport memcpy, memset, strcmp, strlen, strrchr
+from libc.string cimport memcpy, memset, strcmp, strlen
 
 from pynori_core.base cimport (
     E_ASSERTION, E_BUSY, E_CLOSED, E_COLLECTION_MISMATCH, E_CONCURRENCY, E_CONFLICT, E_CORRUPT, E_DISK_FULL, E_INVALID,
@@ -38,9 +38,6 @@ cdef extern from "<unistd.h>" nogil:
     int access(const char* path, int mode) noexcept
     enum:
         F_OK
-
-cdef extern from "<stdlib.h>" nogil:
-    char* realpath(const char* path, char* resolved) noexcept
 
 cdef extern from "pynori_scan.h" nogil:
     size_t utf8_valid "pyn_utf8_valid"(const uint8_t* text, size_t size) noexcept
@@ -262,28 +259,13 @@ cdef int mark_read(Database* database, const uint8_t* key, size_t key_size, uint
     return code
 
 
-cdef bint is_in_data_directory(const char* path) noexcept nogil:
-    """Return whether a folder is one of a server's databases, and not one that it has put aside."""
-    cdef char marker[PATH_BYTES_MAX]
-    cdef const char* suffix
-    cdef bint is_put_aside
-    cdef char* resolved = realpath(path, NULL)
-    if resolved == NULL:
-        return False
-    suffix = strrchr(resolved, c'.')
-    is_put_aside = suffix != NULL and strcmp(suffix, b".old") == 0
-    free(resolved)
-    snprintf(marker, sizeof(marker), b"%s/../../PYNORI", path)
-    return not is_put_aside and access(marker, F_OK) == 0
-
-
-cdef int find_membership(Database* database, const char* path, ErrorDetail* error) noexcept nogil:
+cdef int find_membership(Database* database, ErrorDetail* error) noexcept nogil:
     """Set `is_member`. The positions are those of writer/gate.pyx."""
     cdef uint64_t epoch = 0
     cdef uint64_t commit_id = 0
     cdef int code = mark_read(database, <const uint8_t*>b"strong epoch", 12, &epoch, error) \
         or mark_read(database, <const uint8_t*>b"strong commit", 13, &commit_id, error)
-    database.is_member = epoch != 0 and commit_id != UINT64_MAX and is_in_data_directory(path)
+    database.is_member = epoch != 0 and commit_id != UINT64_MAX
     return code
 
 
@@ -335,7 +317,7 @@ cdef int database_open(const char* path, const pynori_options* given, pynori_dat
     if code == OK:
         code = mark_read(database, <const uint8_t*>b"schemas", 7, &database.schemas_mark, &detail)
     if code == OK:
-        code = find_membership(database, path, &detail)
+        code = find_membership(database, &detail)
     if code == OK:
         database.merger = merger_create(database.env, &database.tables)
         if database.merger == NULL:
