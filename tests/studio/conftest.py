@@ -23,7 +23,17 @@ WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
 BROWSERS = ["chromium-headless-shell", "chromium"]  # the first one takes less CPU time
 MARKUP = '<b>Tom & "Jerry\'s"</b> ?#%+\\'
 LARGE = 2**63 - 1
-RUN_AXE = "async options => ({violations: (await axe.run(options)).violations})"
+# A table takes seconds, so this leaves out each row whose elements, classes and attributes repeat those of two others.
+RUN_AXE = """async options => {
+    const shapeOf = element => [element.tagName, element.className, element.getAttributeNames(), !element.textContent];
+    const counts = new Map();
+    const exclude = [...document.querySelectorAll("tbody tr")].filter(row => {
+        const shape = JSON.stringify([row, ...row.querySelectorAll("*")].map(shapeOf));
+        counts.set(shape, (counts.get(shape) ?? 0) + 1);
+        return counts.get(shape) > 2;
+    });
+    return {violations: (await axe.run(exclude.length ? {exclude} : document, options)).violations};
+}"""
 # Axe parses the few colors of the Studio again for each element, which takes a third of its time.
 CACHE_AXE_COLORS = """() => {
     const {Color} = axe.commons.color;
