@@ -45,6 +45,7 @@ from pynori.server.databases.databases import Databases
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.databases.loading import UnloadRules
+from pynori.server.databases.name_releases import NameReleases
 from pynori.server.keyvalue.supervision import ShardSupervision
 from pynori.server.monitor import relay
 from pynori.server.monitor.service import Monitor
@@ -74,7 +75,6 @@ from pynori.server.strong import surroundings as strong_surroundings
 from pynori.server.strong.backlogs import Backlogs
 from pynori.server.strong.conversions import Conversions
 from pynori.server.strong.departures import Departures
-from pynori.server.strong.names import ReservedNames
 from pynori.server.strong.recovery import StrongRecovery
 from pynori.server.strong.service import StrongService
 from pynori.server.strong.status import ConsistencyStatus
@@ -257,7 +257,7 @@ class Server:
             self.strong_copies,
             self.strong_recovery,
             Backlogs(self.databases, self.state, self.strong),
-            ReservedNames(self.databases, self.state),
+            NameReleases(self.databases, self.state),
             self.cdc_slots,
             self.scrubber,
             self.backups,

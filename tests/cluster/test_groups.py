@@ -11,6 +11,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import DatabaseNotRelevant, InvalidArgument
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.strong.clusters import STRONG
 from tests.waiting import until
 
 DOCUMENT = b'{"Name":"Ada","@metadata":{"@collection":"Users"}}'
@@ -71,12 +72,12 @@ def test_forty_groups_are_spread(tmp_path: Path) -> None:
 
 
 def test_a_node_that_was_away_makes_and_removes_its_files(tmp_path: Path) -> None:
-    """A group is made, deleted and made again while one of its nodes is down: it ends with new files, not old ones."""
+    """A strong database is deleted, and its name used again, while a node is down. That ends with new files."""
 
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(3)
         databases = nodes[0].server.databases
-        await databases.create({"DatabaseName": "db"}, 3)
+        await databases.create({"DatabaseName": "db", "Settings": STRONG}, 3)
         for node in nodes:
             await database(node).put("users/1", DOCUMENT)
         first = database(nodes[2]).id

@@ -20,6 +20,7 @@ from tests.cluster.test_checked_versions import (
 from tests.cluster.test_unfilled_instances import api_of, opened_on, put, start_with_a_document
 from tests.sharding.databases import EVENTUAL, Db, Refused
 from tests.sharding.databases import put as put_command
+from tests.strong.clusters import STRONG
 from tests.waiting import until
 
 SHARDED = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
@@ -28,14 +29,15 @@ SHARDED = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
 async def keep_files_on_a(cluster):
     a, b, c = await start_with_a_document(cluster)
     await a.server.databases.delete(["db"], hard=False)
+    await a.state.held_names.wait_for_creation("db")
     await make_leader(b, [a, c])
     await b.state.driver.read_barrier()
     return a, b, c
 
 
-async def create(node, members, name="db"):
+async def create(node, members, name="db", **fields):
     """Create a disabled database, which does not wait for the files of its members, and return its founders."""
-    record = {"Disabled": True, "Topology": {"Members": list(members)}}
+    record = {"Disabled": True, "Topology": {"Members": list(members)}, **fields}
     await api_of(node).json("PUT", f"/admin/databases?name={name}", record, 201)
     return "".join(filter(node.state.records.topology(name).is_founder, members))
 
@@ -85,6 +87,7 @@ def test_a_holder_that_lagged_at_the_deletion_waits_for_the_other(tmp_path):
         await a.server.databases.delete(["db"], hard=False)
         cluster.nodes.append(await b.start())
         await until(lambda: b.state.files.kept_on("db"))
+        await a.state.held_names.wait_for_creation("db")
         await cluster.stop(a)
         assert await create(b, "BA") == ""
         await b.server.databases.set_disabled("db", False)
@@ -130,11 +133,9 @@ def test_none_of_several_holders_is_a_founder(tmp_path):
 
 def test_a_database_in_another_case_leaves_kept_files_and_their_note_alone(tmp_path):
     async def steps(cluster):
-        a, b, c = await start_with_a_document(cluster)
-        await make_leader(b, [a, c])
+        a, b, _ = await keep_files_on_a(cluster)
         await cluster.stop(a)
-        await b.state.records.delete("db", hard=False)
-        await create(b, "BA", "DB")
+        await create(b, "BAC", "DB", Settings=STRONG)
         await b.state.records.delete("DB", hard=True)
         assert b.state.files.kept_on("db").keys() == {"A"}
         await create(b, "A")  # clears the note
@@ -152,8 +153,8 @@ def test_a_pending_removal_elsewhere_does_not_choose_the_folder_to_remove(tmp_pa
         await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
         await a.server.databases.delete(["db"], hard=False)
         await cluster.stop(c)
-        for members, name in (("C", "db"), ("A", "DB")):
-            await create(a, members, name)
+        for members, name in (("BC", "db"), ("A", "DB")):
+            await create(a, members, name, Settings=STRONG)
             await a.state.records.delete(name, hard=True)
         await until(lambda: a.state.files.deletions("db").keys() == {"C"})
         assert a.server.databases.files.exist("db")

@@ -30,6 +30,12 @@ def entries_of(name, protocol=None):
     ]
 
 
+def closing_of(entries):
+    """Return the entry with which node A confirms the deletion of `db`, which is the last of these entries."""
+    fields = {"name": "db", "node": "A", "removal": apply_log(entries)[-1]["changes"]["deleting db"]["nodes"]["A"]}
+    return EntryKind.NORMAL, msgspec.msgpack.encode([PROPOSER, 1, 0, "database.closed", 1, fields, PROTOCOL])
+
+
 @pytest.mark.parametrize("name", LOGS)
 def test_each_entry_has_the_effects_that_it_had_in_the_release(name):
     for step, effects in zip(LOGS[name], apply_log(entries_of(name)), strict=True):
@@ -50,13 +56,22 @@ def test_a_new_division_waits_only_for_a_database_that_needs_a_log(nodes, errors
 def test_a_new_entry_has_the_present_meaning_whatever_the_level():
     story = "two spellings"
     low, high = LOGS[f"{story} below level 5"][-1], LOGS[f"{story} at level 5"][-1]
-    effects = apply_log(entries_of(f"{story} below level 5", PROTOCOL))
+    *first_life, creation, deletion = entries_of(f"{story} below level 5", PROTOCOL)
+    effects = apply_log([*first_life, closing_of(first_life), creation, deletion])
 
     def outcome(step):
         return step["errors"], (step["changes"].get("deleting db") or {}).get("folders")
 
     assert outcome(effects[-1]) == outcome(high) != outcome(low)
     assert not any("cluster level" in step["changes"] for step in effects)
+
+
+def test_a_deletion_that_a_release_has_left_unconfirmed_holds_its_name():
+    story = "two spellings below level 5"
+    first_life = entries_of(story)[:-2]
+    creation = entries_of(story, PROTOCOL)[-2]
+    effects = apply_log([*first_life, creation, closing_of(first_life), creation])
+    assert [step["errors"] for step in effects[-3:]] == [["OperationFailed"], [], []]
 
 
 @pytest.mark.parametrize(("protocol", "instances"), [(None, ["A", "B"]), (PROTOCOL, ["A"])])

@@ -182,7 +182,7 @@ def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_clust
     removal = {"DatabaseNames": [shrunk.name], "FromNodes": ["C"], "HardDelete": True}
     shrunk.server.ask("DELETE", "/admin/databases", removal)
     ask_for(shrunk, "Strong")
-    wait_for_reason(shrunk, "node C does not respond")
+    wait_for_reason(shrunk, "node C may still take writes")
     last.start()
     wait_for_mode(shrunk, "Strong")
 

@@ -1,12 +1,13 @@
 """What operators get while a node of a strong database is cut off. The nodes run in virtual time."""
 
+from functools import partial
+
 import pytest
 
-from pynori.errors import OperationFailed, Unavailable
+from pynori.errors import OperationFailed
 from pynori.server import health
 from tests.robustness.simulation import requests
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
-from tests.robustness.simulation.stories import Exchange
 from tests.sharding.databases import EVENTUAL
 from tests.strong.clusters import STRONG
 
@@ -47,14 +48,6 @@ def reconnect(cluster):
 
 def remove(cluster, tag):
     cluster.run(cluster.request("DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true"))
-
-
-async def send_on_node(node, request):
-    transport, exchange = await node.loop.create_connection(Exchange, node.name, 8080)
-    transport.write(request)
-    response = await exchange.ended
-    transport.abort()
-    return response
 
 
 def readiness(cluster):
@@ -100,29 +93,66 @@ def test_a_name_outlasts_its_abandoned_group_until_the_instance_is_closed(after_
     assert not any(node.server.databases.open_databases() for node in cluster.nodes[2:])
 
 
-@pytest.mark.parametrize("hard", [False, True])
-def test_a_deleted_only_copy_holds_its_name_until_its_node_responds(cluster, hard):
-    create(cluster, "C", settings={})
-    cut_off(cluster, cluster.nodes[2])
+def create_sharded(cluster, tags):
+    record = {"DatabaseName": NAME, "Sharding": {"Shards": {"0": {"Members": list(tags)}}}}
+    cluster.run(cluster.leader.sharding.changes.create(record, len(tags)))
+
+
+async def begin_restore(server):
+    async with server.databases.restoring(NAME, None):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("create_old", "hard", "is_lost"),
+    [
+        (partial(create, tags="C", settings={}), False, False),
+        (partial(create, tags="ABC", settings=EVENTUAL), True, False),
+        (partial(create_sharded, tags="C"), True, True),
+    ],
+    ids=["one_copy", "multi_master", "shard"],
+)
+def test_a_copy_that_can_serve_alone_holds_its_name_against_every_new_database(cluster, create_old, hard, is_lost):
+    create_old(cluster)
+    absent = cluster.nodes[2]
+    cut_off(cluster, absent)
     cluster.run(cluster.leader.databases.delete([NAME], hard=hard))
-    with pytest.raises(Unavailable, match="node C does not respond, and may still take writes"):
-        create(cluster, "AB")
-    reconnect(cluster)
-    create(cluster, "AB")
-    assert not cluster.nodes[2].server.databases.open_databases()
+    assert absent.server.databases.open_databases()
+    for create_new in (
+        lambda: create(cluster, "AB"),
+        lambda: create(cluster, "A", NAME.upper(), settings={}),
+        lambda: create(cluster, "AB", settings=EVENTUAL),
+        lambda: create_sharded(cluster, "A"),
+        lambda: cluster.run(begin_restore(cluster.leader)),
+        lambda: cluster.run(cluster.leader.state.records.create({"DatabaseName": NAME}, 1)),
+    ):
+        with pytest.raises(OperationFailed, match=r"node C may still take writes.*pynori cluster remove"):
+            create_new()
+    if is_lost:
+        remove(cluster, "C")
+    else:
+        reconnect(cluster)
+    create(cluster, "A", settings={})
+    assert is_lost or not absent.server.databases.open_databases()
 
 
-def test_a_deleted_eventual_instance_neither_holds_its_name_nor_serves_the_new_clients(cluster):
-    create(cluster, "C", settings=EVENTUAL)
+def test_a_node_that_has_confirmed_a_deletion_holds_no_name(cluster):
+    create(cluster, "ABC", settings=EVENTUAL)
+    cluster.run(cluster.leader.databases.delete([NAME], hard=False))
+    advance_until(cluster, lambda: not cluster.leader.state.tables["cluster"]["held_names"])
     cut_off(cluster, cluster.nodes[2])
-    cluster.run(cluster.leader.databases.delete([NAME], hard=True))
-    create(cluster, "AB")
-    assert cluster.nodes[0].find(NAME).strong
-    etag = cluster.nodes[0].server.state.shapes.database_topology(NAME, "", {})["Etag"]
-    head = f"PUT /databases/{NAME}/docs?id=1 HTTP/1.1\r\nHost: localhost\r\nTopology-Etag: {etag}\r\n"
-    assert cluster.run(send_on_node(cluster.nodes[2], f"{head}Content-Length: 2\r\n\r\n{{}}".encode())).status == 503
-    reconnect(cluster)
-    advance_until(cluster, lambda: not cluster.nodes[2].server.databases.open_databases())
+    create(cluster, "A", settings={})
+    assert cluster.nodes[0].find(NAME)
+
+
+def test_a_deleted_strong_shard_holds_the_name_of_its_database(tmp_path):
+    with simulated_cluster(tmp_path, 5, idle_s=5) as cluster:
+        create_sharded(cluster, "CDE")
+        for node in cluster.nodes[3:]:
+            cut_off(cluster, node)
+        delete(cluster)
+        with pytest.raises(OperationFailed, match=r"D, E may still take writes"):
+            create(cluster, "A")
 
 
 def test_a_minority_does_not_keep_a_name(cluster):

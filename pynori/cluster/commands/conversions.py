@@ -6,7 +6,7 @@ RaftConcurrency if the conversion has another id by now, so a proposer that has 
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases, strong_groups, transactions
+from pynori.cluster.commands import databases, held_names, strong_groups, transactions
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, strong
 from pynori.cluster.model.database_topology import Topology
@@ -42,6 +42,7 @@ def make_strong(view: View, fields: Fields, index: int) -> None:
 
     fields: also sealed, the tags of the instances that were compared; sources, the ids of the equal ones.
     """
+    held_names.refuse_held(view, fields["name"])
     make_strong_if(view, fields, index, strong.is_wanted(view.record(fields["name"])))
 
 

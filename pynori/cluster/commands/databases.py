@@ -17,6 +17,7 @@ from pynori import limits
 from pynori.cluster.commands import (
     backups,
     certificates,
+    held_names,
     indexes,
     instance_files,
     kept_files,
@@ -74,7 +75,7 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
 def new_record(view: View, fields: Fields) -> Record:
     """Return the record in a command's fields. Raises AlreadyExists, LimitExceeded or OperationFailed."""
     record: Record = fields["record"]
-    if view.get("records", to_lower(record["DatabaseName"])) is not None or view.groups(record["DatabaseName"]):
+    if held_names.is_in_use(view, record["DatabaseName"]):
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
     strong_groups.refuse_reserved_name(view, record["DatabaseName"])
     if len(view.keys("records")) >= limits.DATABASES_MAX:
@@ -188,7 +189,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
-    keeps_permissions, notes_kept_files and notes_multi_master, which may be missing.
+    keeps_permissions and notes_kept_files, which may be missing.
     """
     record = view.get("records", to_lower(fields["name"]))
     if record is None:
@@ -197,6 +198,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     nodes = all_nodes if fields["nodes"] is None else [tag for tag in all_nodes if tag in fields["nodes"]]
     if not nodes:
         return False
+    held_names.hold(view, record, nodes, index)
     if len(nodes) == len(all_nodes):
         forget_database(view, record, fields.get("keeps_permissions", False))
     else:
@@ -207,8 +209,6 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     removed = [tag for tag in nodes if tag not in fields["spared"]]
     if fields["hard"] and removed:
         instance_files.note_unremoved(view, record, removed, index, {})
-        if fields.get("notes_multi_master"):
-            instance_files.note_multi_master(view, record, index)
     if fields.get("notes_kept_files"):
         kept_files.note(view, record, [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]], index)
     return True
@@ -232,6 +232,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
             put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
     kept_files.forget_node(view, tag)
+    held_names.forget_node(view, tag)
     strong_groups.forget_node(view, tag, index)
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id
-from pynori.cluster.model.strong import EVENTUAL, is_strong, setting_of
+from pynori.cluster.model.strong import is_strong
 from pynori.letters import to_lower
 
 
@@ -93,13 +93,6 @@ def note_unremoved(
     if is_strong(record):
         new_note["strong"] = index
     view.put("deleting", key, new_note)
-
-
-def note_multi_master(view: View, record: Mapping[str, Any], index: int) -> None:
-    """Mark the deletion at `index`, after `note_unremoved`, if its database had chosen multi-master."""
-    if setting_of(record) == EVENTUAL and not is_strong(record):
-        key = to_lower(record["DatabaseName"])
-        view.put("deleting", key, {**view.get("deleting", key), "multi_master": index})
 
 
 def forget_node(view: View, tag: str) -> None:

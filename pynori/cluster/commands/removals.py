@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from pynori.cluster.commands import databases, instance_files, kept_files, supervisor
+from pynori.cluster.commands import databases, held_names, instance_files, kept_files, supervisor
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
@@ -39,6 +39,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     if known.stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the hand-over")
     changed = database_topology.hand_over(known, tag, keeper, fields["shrinks"])
+    held_names.hold(view, record, [tag], index)
     databases.put_topology(view, record, changed, index)
     if fields["hard"]:
         covered = {} if fields["covered"] is None else {tag: fields["covered"]}

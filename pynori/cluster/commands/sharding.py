@@ -50,15 +50,16 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     """
     groups = view.groups(fields["name"])
     names = [record["DatabaseName"] for record in groups]
-    if groups and not fields["hard"]:
-        shard_map = ShardMap(groups)
+    shard_map = ShardMap(groups) if groups and not fields["hard"] else None  # of the files that are kept
+    if shard_map is not None:
         refuse_retired(shard_map)
         if "fence" in fields and not _are_fenced(view, shard_map.shards, fields["fence"]):
             raise RaftConcurrency(f"the shards of database '{shard_map.name}' have served again. Try again.")
-        _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
         databases.delete(view, {**fields, "name": name, "nodes": None, "hard": is_hard}, index)
+    if shard_map is not None:
+        _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     return names
 
 

@@ -7,7 +7,7 @@ that a leader proposed before it was cut off is refused if it arrives later.
 from __future__ import annotations
 
 from pynori import limits
-from pynori.cluster.commands import databases, instance_files
+from pynori.cluster.commands import databases, held_names, instance_files
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
@@ -46,6 +46,7 @@ def put_decision(view: View, fields: Fields, changed: Topology, index: int) -> N
     record = view.record(fields["name"])
     databases.put_topology(view, record, changed, index)
     if fields["deleted"]:
+        held_names.hold(view, record, fields["deleted"], index)
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
     note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)
 

@@ -33,6 +33,7 @@ from pynori.cluster.state.compare_exchange import CompareExchange
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
+from pynori.cluster.state.held_names import HeldNames
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
@@ -105,6 +106,7 @@ class ClusterState(Replica):
         self.records = DatabaseRecords(self, rand)
         self.sharded = ShardedDatabases(self)
         self.files = InstanceFiles(self)
+        self.held_names = HeldNames(self)
         self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
         self.certificates = Certificates(self)

@@ -14,7 +14,6 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
-from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
 from pynori.letters import to_lower
@@ -125,7 +124,7 @@ class DatabaseRecords:
         Returns the raft index and the complete record. Each node creates its own files afterwards. `holders` have
         said that they have a folder of that name, so an instance beside theirs is not a founder.
 
-        Raises: AlreadyExists; InvalidArgument if the cluster has too few nodes.
+        Raises: AlreadyExists; InvalidArgument if the cluster has too few nodes; OperationFailed if the name is held.
         """
         self.check_creation()
         replica = self._replica
@@ -145,7 +144,7 @@ class DatabaseRecords:
         if holders:
             fields["holders"] = list(holders)
         version = 3 if strong.is_wanted_with(record, max(replication_factor, len(named))) else 2
-        index = await propose_creation(replica, "database.create", fields, version)
+        index, _ = await replica.driver.propose("database.create", fields, version)
         return index, records.complete(replica.record(record["DatabaseName"]))
 
     async def update(self, name: str, change: Callable[[Record], None]) -> int:
@@ -229,8 +228,6 @@ class DatabaseRecords:
         restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
-        if hard:
-            fields["notes_multi_master"] = True
         if keeps_permissions:
             fields["keeps_permissions"] = True
         # This node spares itself only if it runs in memory, and then it has no files to keep.

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from pynori.cluster.commands import instance_files, kept_files
 from pynori.cluster.model import records
-from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state.replica import Replica
 from pynori.letters import to_lower
 
@@ -68,23 +67,6 @@ class InstanceFiles:
     def kept_on(self, name: str) -> dict[str, int]:
         """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
         return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
-
-    def former_holders(self, name: str, with_multi_master: bool = True) -> set[str]:
-        """Return the nodes that may have missed the deletion of an instance of a name that has served without a log.
-
-        A deletion that keeps the files does not record whether the database was multi-master, so it always counts.
-        """
-        tables = self._replica.tables
-        tags: set[str] = set()
-        for key, note in tables["deleting"].items():
-            if plain_name(key) == to_lower(name):
-                deletions = instance_files.unremoved(note)
-                exempt = (note.get("strong"), None if with_multi_master else note.get("multi_master"))
-                tags.update(tag for tag, index in deletions.items() if index not in exempt)
-        for key, deletions in tables["cluster"].items():
-            if to_lower(key) == kept_files.PREFIX + to_lower(name):
-                tags.update(deletions)
-        return tags
 
     async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
         """Tell the cluster that the files of these entries of `kept_on` are gone."""

@@ -12,7 +12,6 @@ from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ShardMap
-from pynori.cluster.state.creation import propose_creation
 from pynori.cluster.state.replica import Replica
 from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
 from pynori.letters import to_lower
@@ -139,7 +138,8 @@ class ShardedDatabases:
 
     async def create(self, **fields: Any) -> int:
         """Propose the command `create`, and return its raft index."""
-        return await propose_creation(self._replica, "sharding.create", fields)
+        index, _ = await self._replica.driver.propose("sharding.create", fields)
+        return index
 
     async def propose(self, command: str, **fields: Any) -> tuple[int, Any]:
         """Propose a command of `cluster/commands/sharding.py`, and return its raft index and its result."""

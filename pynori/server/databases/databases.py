@@ -53,7 +53,6 @@ from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact
 from pynori.server.databases.files import DatabaseFiles
-from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.keys import DatabaseKeys
 from pynori.server.databases.last_fence import raise_last_fence
@@ -174,11 +173,7 @@ class Databases(OpenDatabases):
         name = record["DatabaseName"]
         copy_count = max(replication_factor, len(Topology.of_record(record).members))
         refuse_multi_master(record, copy_count)
-        is_strong = strong.is_wanted_with(record, copy_count)
-        if is_strong and self._shard_host is not None and not self._state.driver.is_alone:
-            await self._state.driver.read_barrier()
-            if not self._state.records.has(name):
-                await wait_for_former_instances(self._state, self._shard_host.network, name)
+        await self._state.held_names.wait_for_creation(name)
         if not self._state.records.has(name):
             if is_encrypted := bool(record.get("Encrypted")):
                 record = await self.keys.placed(record, replication_factor)
@@ -506,6 +501,7 @@ class Databases(OpenDatabases):
         self._refuse_restoring(name)
         self._restores[to_lower(name)] = operation
         try:
+            await self._state.held_names.wait_for_creation(name)
             async with self.making(name):
                 yield
         finally:

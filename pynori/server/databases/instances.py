@@ -19,6 +19,7 @@ import asyncio
 import contextlib
 
 from pynori import limits
+from pynori.cluster.commands import held_names
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import is_shard
@@ -59,7 +60,7 @@ class Instances:
     def _state_changed(self, changed: Changed) -> None:
         """Tell open databases that their records have changed; open, close and remove databases in tasks."""
         # Most changes are of values and concern no record. They must not cost anything for each open database.
-        if any(table == "cluster" and not key.startswith(strong.PREFIX) for table, key in changed):
+        if any(table == "cluster" and not key.startswith((strong.PREFIX, held_names.KEY)) for table, key in changed):
             for instance in self._databases.open_databases():
                 instance.follow()
         for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated

@@ -39,7 +39,6 @@ from pynori.letters import to_lower
 from pynori.runtime.system.rand import Rand, base64_id
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.databases import CreatedDatabase, Databases
-from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.sharding.definitions import check_loads, check_shardable
 from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
 from pynori.sharding.resharding import Resharding
@@ -95,6 +94,7 @@ class ShardChanges:
         name = record["DatabaseName"]
         self._state.records.check_creation()
         await self._state.found()
+        await self._state.held_names.wait_for_creation(name)
         if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Database '{name}' already exists!")
         numbers, wanted, is_dynamic = _parse_shards(requested)
@@ -105,9 +105,6 @@ class ShardChanges:
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
         if not has_kept_files:
             groups = _with_logs(groups)
-        if any(group.get("IsStrong") for group in groups) and not self._state.driver.is_alone:
-            await self._state.driver.read_barrier()
-            await wait_for_former_instances(self._state, self._network, name)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)

@@ -28,7 +28,6 @@ from pynori.errors import PynoriError, RaftConcurrency, Unavailable
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.server.databases.databases import Databases
-from pynori.server.databases.former_instances import wait_for_former_instances
 from pynori.server.parts.replication import verify_members
 from pynori.server.strong.output_rows import ROWS_STEP, OutputRows
 from pynori.server.strong.steps import CALL, Leftovers, Progress, Step, Steps
@@ -162,7 +161,7 @@ class Conversion:
     # ---- to strong consistency
 
     async def _make_strong(self) -> None:
-        await wait_for_former_instances(self._state, self._network, self._name)
+        await self._state.held_names.wait_for_conversion(self._name)
         await self._drain(is_fenced=False)
         if self._has_differed:
             await self._refuse_differences(spares_revisions=not self._has_lacked_majority)
@@ -186,7 +185,6 @@ class Conversion:
             await self._merge_output(output)
             sources = await self._find_equal_instances(has_output=True)
         await self._share_leftovers()
-        await wait_for_former_instances(self._state, self._network, self._name)  # Another may have been removed.
         if not sealed.keys() >= set(sources):
             raise RaftConcurrency("the nodes of the database have changed")
         await self._propose("strong.begin", sealed=list(sealed), sources=[sealed[tag].id for tag in sources])

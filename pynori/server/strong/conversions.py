@@ -13,7 +13,6 @@ from pynori.cluster.model.records import group_id
 from pynori.cluster.state import ClusterState
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
-from pynori.server.databases import former_instances
 from pynori.server.databases.databases import Databases
 from pynori.server.sharding.calls import ShardCalls
 from pynori.server.strong import steps
@@ -43,7 +42,6 @@ class Conversions(Service):
         self._comparisons = asyncio.Semaphore(_COMPARISONS_MAX)
         self._tasks = Tasks()
         calls.register_for_node(steps.CALL, partial(steps.serve, databases, state))
-        calls.register_for_node(former_instances.CALL, partial(former_instances.serve, databases, state))
         self._state_changed({("records", key) for key in state.tables["records"]})
         state.listen(self._state_changed)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
-from pynori.cluster.commands import compare_exchange, conditions, databases, indexes, sharding, transactions
+from pynori.cluster.commands import compare_exchange, conditions, databases, held_names, indexes, sharding, transactions
 from pynori.cluster.commands.table import COMMANDS, Command, Commands, apply_once
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.compare_exchange import ExchangeOutcome
@@ -115,9 +115,10 @@ def _begin_resharding(view: View, fields: Fields, index: int) -> list[int]:
 
 
 def _apply_with_level(command: Command, view: View, fields: Fields, index: int) -> Any:
-    """Apply a command, and note the level that it needed."""
+    """Apply a command, and note the level that it needed. It holds no name: `notes.holds_in_notes` finds those."""
     earlier_level = levels.level_of(view)
     result = command.apply(view, fields, index)
+    view.changes.pop(("cluster", held_names.KEY), None)
     if earlier_level < levels.OF_0_4:
         _forget_spellings(view)
         levels.note_command(view, command.name, command.version, fields, index)
@@ -148,6 +149,8 @@ _OWN_COMMANDS: Final = (
     Command("compare_exchange.transact", 2, transactions.transact),
     Command("compare_exchange.void", 1, _void),
     Command("database.create", 1, _create_alone),
+    Command("database.create", 2, databases.create),
+    Command("database.create", 3, databases.create_strong),
     Command("database.created", 1, _created_alone),
     Command("database.delete", 1, _delete_alone),
     Command("database.deleted", 1, _deleted_alone),
@@ -156,6 +159,7 @@ _OWN_COMMANDS: Final = (
     Command("index.put", 1, _put_index),
     Command("once", 1, _once),
     Command("sharding.begin", 1, _begin_resharding),
+    Command("sharding.create", 1, sharding.create),
     Command("shards.upgrade", 1, _allow_namespaces),
     *consistency.COMMANDS,
     *shards.COMMANDS,
