@@ -120,7 +120,7 @@ class QueuedLock:
         await self._router.start()
         idempotency_key = self._router.idempotency_key()
         request = LockRequest(namespace, key, self._holder, value, ttl_ms(ttl_s), wait, renew, idempotency_key)
-        return await self._router.open(methods.LOCK, request, self._routing_key, timeout_s)
+        return await self._router.open(methods.LOCK, request, self._routing_key, Attempts(timeout_s, is_write=False))
 
     async def release(self, timeout_s: float) -> bool:
         """Give up the lock or the place in its queue, and return whether the lock was held."""

@@ -59,13 +59,23 @@ def is_passing(error: RpcError) -> bool:
 class Attempts:
     """Tracks the attempts of one operation within its total timeout. The property `timeout_s` limits the next one."""
 
-    __slots__ = ("_attempt_s", "_backoff", "_deadline", "_failures", "_may_be_applied", "_total_s", "is_write")
+    __slots__ = (
+        "_attempt_s",
+        "_backoff",
+        "_deadline",
+        "_failures",
+        "_may_be_applied",
+        "_total_s",
+        "has_wrong_peer",
+        "is_write",
+    )
 
     def __init__(self, timeout_s: float, is_write: bool) -> None:
         self._total_s = timeout_s
         self._deadline = asyncio.get_running_loop().time() + timeout_s
         self._attempt_s = limits.RPC_CLIENT_ATTEMPT_MS / 1_000
         self.is_write = is_write
+        self.has_wrong_peer = False  # whether the operation has failed because its servers are not the right ones
         self._may_be_applied = False
         self._backoff = Backoff(_FIRST_PAUSE_MS, limits.RPC_CLIENT_RETRY_MS_MAX)
         self._failures: dict[str, RpcError] = {}  # the last one of each node
@@ -87,6 +97,7 @@ class Attempts:
         retried.
         """
         if not is_passing(error):
+            self.has_wrong_peer = error.code == WRONG_PEER
             # A failed condition is a definite outcome. It is decided in the Raft log, where an earlier attempt would
             # have been recognized by its idempotency key.
             if self._may_be_applied and error.status != Status.FAILED_PRECONDITION:

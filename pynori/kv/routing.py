@@ -177,10 +177,9 @@ class Router:
                 await self._handle_failure(node, error, attempts)
 
     async def open(
-        self, method: Method[Request, Response], request: Request, key: bytes | None, timeout_s: float
+        self, method: Method[Request, Response], request: Request, key: bytes | None, attempts: Attempts
     ) -> tuple[ClientStream[Request, Response], Response]:
         """A stream of responses, and the first of them. Raises: PynoriError."""
-        attempts = Attempts(timeout_s, is_write=False)
         while True:
             node = self._choose(key)
             try:

@@ -84,7 +84,8 @@ class AsyncWatch:
     """The changes of a key or a prefix. Await it, or enter it with `async with`, to know that it has begun.
 
     After a failure it continues on another node for as long as it takes, without a gap or a repetition. Iterating
-    raises `HistoryGone` if the servers no longer have the changes that it has missed.
+    raises `HistoryGone` if the servers no longer have the changes that it has missed, and `NodesNotReachable` if all
+    its addresses belong to another cluster.
 
     Attributes:
         resume_token: Continues after the events that were returned. Those of the current group may come again.
@@ -107,7 +108,7 @@ class AsyncWatch:
     async def __aenter__(self) -> AsyncWatch:
         if not self._has_begun:
             await self._router.start()
-            await self._open(self._router.timeout_s)
+            await self._open(Attempts(self._router.timeout_s, is_write=False))
             self._has_begun = True
         return self
 
@@ -143,14 +144,14 @@ class AsyncWatch:
         self._is_closed = True
         self._drop_stream()
 
-    async def _open(self, timeout_s: float) -> None:
+    async def _open(self, attempts: Attempts) -> None:
         if name := self._namespace:
             request = WatchNamespaceRequest(name, self._request)
             key = name.encode("ascii")
-            self._stream, first = await self._router.open(methods.WATCH_NAMESPACE, request, key, timeout_s)
+            self._stream, first = await self._router.open(methods.WATCH_NAMESPACE, request, key, attempts)
         else:
             key = b"" if self._request.prefix else self._request.key
-            self._stream, first = await self._router.open(methods.WATCH, self._request, key, timeout_s)
+            self._stream, first = await self._router.open(methods.WATCH, self._request, key, attempts)
         if self._is_closed:
             self._drop_stream()
         self._take(first)
@@ -158,9 +159,12 @@ class AsyncWatch:
     async def _receive(self) -> None:
         """Take one step: receive a response, or reopen the stream if it has ended. A permanent error is raised."""
         if self._stream is None:
+            attempts = Attempts(self._router.timeout_s, is_write=False)
             try:
-                await self._open(self._router.timeout_s)
+                await self._open(attempts)
             except (Unavailable, RequestTimeout):
+                if attempts.has_wrong_peer:
+                    raise
                 await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
             return
         stream = self._stream

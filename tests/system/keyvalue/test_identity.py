@@ -130,13 +130,15 @@ def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Pat
         await node.put(KEYS)
         async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client:
             await client.put("balance", "100")
+            watches = [await client.watch("balance"), await client.namespace("accounts").watch(prefix="")]
             await cluster.stop(node)
             await cluster.start(node)
             assert (await client.get("balance")).value == b"100"
             await cluster.stop(node)
             shutil.rmtree(node.directory)
             await cluster.start(node)
-            for call in (client.get, lambda key: client.put(key, "7")):
+            next_events = [lambda key, watch=watch: watch.next(30) for watch in watches]
+            for call in (*next_events, client.get, lambda key: client.put(key, "7")):
                 with pytest.raises(NodesNotReachable, match="does not belong to the cluster that this client has used"):
                     await call("balance")
         assert node.kv.table.layout is None
