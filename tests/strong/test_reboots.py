@@ -156,6 +156,33 @@ def test_a_state_that_has_caught_up_does_not_make_old_logs_look_recent(tmp_path,
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("loss", ["image", "emptied"])
+def test_no_restart_lifts_the_guard_of_a_node_without_logs(tmp_path, monkeypatch, loss):
+    async def steps(cluster):
+        a, b, c, _, _ = await cluster.of(5)
+        if loss == "image":
+            await b.stop()  # Its files are now like an image from before the database.
+        await create(a, "ABC", Settings=STRONG)
+        await write(a, "first")
+        await c.stop()
+        if loss == "emptied":
+            await until(lambda: b.server.strong.host)
+            await b.stop()
+            shutil.rmtree(next(b.directory.glob("StrongLogs/*/")))
+        reboot_machines(monkeypatch)
+        for _ in range(2):
+            await b.start()
+            await until(lambda: b.server.strong.host)
+            assert not is_voting(b)
+            await b.stop()
+        await b.start()
+        await c.start()
+        await until(lambda: is_voting(b))
+        await write(b, "second")
+
+    run(tmp_path, steps)
+
+
 def test_the_absence_of_a_node_that_could_only_call_is_marked(tmp_path, monkeypatch):
     async def steps(cluster):
         a, b, c = await cluster.of(3)

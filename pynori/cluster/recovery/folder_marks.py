@@ -104,6 +104,14 @@ def write_mark(folder: Path, group: str = "", *, is_old: bool = False) -> None:
             earlier_seal.unlink()
 
 
+def mark_as_rebooted(folder: Path, earlier_boot: str) -> None:
+    """Mark new files as left by an earlier boot, whose id is empty if it is not known. Raises OSError."""
+    record = msgspec.json.encode(_Record(earlier_boot, 0, [0])) if earlier_boot else b""  # It names no seal.
+    (folder / RECORD).write_bytes(record)
+    _sync_file(folder / RECORD)
+    sync_directory(folder)
+
+
 def carry_mark(folder: Path, replacement: Path) -> None:
     """Make the files that will replace a folder's as doubtful as those are, or raise OSError."""
     mark = read_mark(folder)

@@ -68,7 +68,7 @@ class StateRecovery:
         self._high_waters: _HighWaters | None = None  # None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self._log_at_start: Position = (0, 0)
-        self._earlier_boot = ""  # the boot that has left the files, if they are REBOOTED
+        self.earlier_boot = ""  # the boot that has left the files, if they are REBOOTED
         self._boot_positions: dict[str, Position] = {}
         self._trusts_power_cuts = trusts_power_cuts  # the setting
         self._was_resumed = False  # by an operator. That also counts for the stores that open later.
@@ -103,7 +103,7 @@ class StateRecovery:
             self._age = FileAge.OLD
         self.origin = evidence.mark.origin
         if self._age is FileAge.REBOOTED and evidence.mark.earlier_boot:
-            self._earlier_boot = boot = evidence.mark.earlier_boot
+            self.earlier_boot = boot = evidence.mark.earlier_boot
             self._boot_positions = await asyncio.to_thread(add_position, self._folder, boot, self._log_at_start)
         else:
             self._boot_positions = await asyncio.to_thread(load_positions, self._folder)
@@ -227,11 +227,8 @@ class StateRecovery:
         return self._was_resumed or (self._trusts_power_cuts and self._node.driver.guard.cause is not Cause.OLD_FILES)
 
     def excused_nodes(self, mark: FolderMark) -> set[int]:
-        """Return the absent nodes for which the Raft groups in a folder with this mark need not wait.
-
-        A folder that this run has created stands for one that the state's files may have lacked, and has their age.
-        """
-        boot = self._earlier_boot if mark.origin is Origin.SAME else mark.earlier_boot
+        """Return the absent nodes for which the Raft groups in a folder with this mark need not wait."""
+        boot = mark.earlier_boot
         if boot not in self._boot_positions or self._node.driver.guard.cause is Cause.OLD_FILES:
             return set()
         return self.absences.left_before(self._boot_positions[boot])

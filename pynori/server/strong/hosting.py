@@ -9,6 +9,8 @@ loss if there is a note, and has never held a vote if there is none and the clus
 from __future__ import annotations
 
 import asyncio
+import shutil
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,7 +21,7 @@ from pynori_core.storage import check_open_files
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import strong, topology
-from pynori.cluster.recovery.file_age import FileAge
+from pynori.cluster.recovery.folder_marks import mark_as_rebooted
 from pynori.config import Settings
 from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
@@ -46,6 +48,17 @@ def _settings_for(settings: Settings, spare_bytes: int | None) -> Settings:
         return settings
     megabytes = max(_FLUSH_MEGABYTES.start, spare_bytes // _FLUSH_SPACE_SHARE // limits.MIB)
     return replace(settings, lsm_flush_megabytes=megabytes) if megabytes in _FLUSH_MEGABYTES else settings
+
+
+async def _create_as_rebooted(folder: Path, open_files: Callable[[Path], LsmDisk], earlier_boot: str) -> None:
+    """Create empty logs in place of those that a snapshot may lack. They appear together with the mark that says so."""
+    staged = folder.with_name(f".{folder.name}.rebooted")
+    await asyncio.to_thread(shutil.rmtree, staged, ignore_errors=True)
+    disk = await asyncio.to_thread(open_files, staged)
+    await disk.close()
+    await asyncio.to_thread(mark_as_rebooted, staged, earlier_boot)
+    await asyncio.to_thread(staged.rename, folder)
+    await asyncio.to_thread(sync_directory, folder.parent)
 
 
 class Hosting:
@@ -97,11 +110,13 @@ class Hosting:
         node_id = driver.node_id
         folder = None if around.directory is None else folder_of(around.directory, node_id, strong.GROUPS_MAX)
         note = None if folder is None else folder.parent.with_name(SYSTEM) / f"strong-logs-{node_id:014x}"
-        open_files = partial(open_disk, folder, around.key, _settings_for(around.settings, spare_bytes))
+        open_files = partial(open_disk, key=around.key, settings=_settings_for(around.settings, spare_bytes))
         was_used = any(path is not None and filesystem.exists(path) for path in (note, folder))
-        disk, age = await asyncio.to_thread(open_and_assess, folder, open_files, was_used, driver.is_alone)
-        if may_be_snapshot and not was_used and age is FileAge.CURRENT:
-            age = FileAge.REBOOTED
+        if folder is not None and may_be_snapshot and not was_used:
+            await _create_as_rebooted(folder, open_files, around.state.recovery.earlier_boot)
+            was_used = True
+        open_folder = partial(open_files, folder)
+        disk, age = await asyncio.to_thread(open_and_assess, folder, open_folder, was_used, driver.is_alone)
         try:
             if note is not None:
                 await asyncio.to_thread(note.touch)
