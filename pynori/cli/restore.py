@@ -120,10 +120,7 @@ def command(
 
 def report(result: dict[str, Any], order: RestoreOrder) -> None:
     """Say what a restore has decided about copies and tasks, and exit with 8 if it has left something out unasked."""
-    if (count := result.get("ReplicationFactor", 1)) > 1:
-        say(f"It has {count} copies.")
-    if result.get("HasFailover") is False:
-        say(NO_FAILOVER)
+    _report_copies(result)
     _report_tasks(result.get("Tasks") or [])
     left_out = result.get("LeftOut") or []
     if (order.replication_factor or 0) > result.get("ReplicationFactor", math.inf):
@@ -132,6 +129,19 @@ def report(result: dict[str, Any], order: RestoreOrder) -> None:
         left_out = [what for what in left_out if not what.endswith(ONLY_ON_SERVERS)]
     if left_out:
         end(exit_codes.PARTLY_DONE, "\n  ".join(["left out:", *left_out]))
+
+
+def _report_copies(result: dict[str, Any]) -> None:
+    count = result.get("ReplicationFactor", 1)
+    if awaited := result.get("AwaitedNodes"):
+        nodes = ", ".join(awaited)
+        say(f"It has {result['CompleteCopies']} of {count} copies. Node {nodes} gets its copy when it responds again.")
+    elif count > 1:
+        say(f"It has {count} copies.")
+    if absent := result.get("AbsentNodes"):
+        say(f"There is no failover yet, because node {', '.join(absent)} does not respond. Start or reconnect it.")
+    elif result.get("HasFailover") is False:
+        say(NO_FAILOVER)
 
 
 def _report_tasks(tasks: list[dict[str, Any]]) -> None:

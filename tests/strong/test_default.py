@@ -214,6 +214,20 @@ def test_two_voters_say_that_there_is_no_failover_and_one_copy_is_not_harmed(tmp
         second.start()
 
 
+def test_a_copy_is_not_reported_on_a_node_that_is_down(cluster):
+    first, _, last = cluster.nodes
+    source = cluster.create(0, 1, Topology={"Members": ["A"]})
+    source.store({"things/1": {"n": 1}})
+    last.kill()
+    try:
+        wait_until(lambda: b"node C" in source.server.send("GET", "/health").body)
+        output = run("copy", f"{first.url}/{source.name}", f"{first.url}/Partial")
+    finally:
+        last.start()
+    assert "It has 2 of 3 copies. Node C gets its copy" in output
+    assert "no failover yet, because node C does not respond" in output
+
+
 @pytest.mark.parametrize("server_mode", ["Strong", "Eventual"])
 def test_replicas_that_never_chose_follow_the_server_and_their_conflicts_lose_nothing(tmp_path, server_mode):
     async def steps(cluster):

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 from pynori import limits
 from pynori.backup.cancellable_work import Check
 from pynori.backup.source import Origin
-from pynori.cluster.model import strong
+from pynori.cluster.model import strong, topology
 from pynori.errors import Unavailable
 from pynori.server.server import Server
 
@@ -24,14 +25,30 @@ def _groups_of(server: Server, name: str) -> list[str]:
     return [name] if shard_map is None else [shard.name for shard in shard_map.all_shards()]
 
 
-def has_two_voters(server: Server, name: str) -> bool:
-    """Return whether a database or one of its shards needs both of its nodes, since the cluster has no witness."""
+def describe_copies(server: Server, name: str) -> dict[str, Any]:
+    """Return the fields of a restore's result that say which copies are yet to be made, and what that means."""
     records = server.state.records
-    return any(
-        len(strong.wanted_voter_tags(records.topology(group), server.state.topology)) == 2
-        for group in _groups_of(server, name)
-        if records.has(group) and strong.is_strong(records.shared(group))
-    )
+    groups = list(filter(records.has, _groups_of(server, name)))
+    fields: dict[str, Any] = {}
+    if awaited := sorted({tag for group in groups for tag in records.topology(group).promotables}):
+        fields["AwaitedNodes"] = awaited
+        fields["CompleteCopies"] = min(len(records.topology(group).members) for group in groups)
+    if any(_lacks_failover(server, group) for group in groups):
+        fields["HasFailover"] = False
+        fields["AbsentNodes"] = server.state.away()
+    return fields
+
+
+def _lacks_failover(server: Server, group: str) -> bool:
+    """Return whether a group that is to have several copies would stop if one more node failed."""
+    state = server.state
+    placed = state.records.topology(group)
+    if len(placed.instances) < 2:
+        return False
+    if not strong.is_strong(state.records.shared(group)):
+        return len(set(placed.members).difference(state.away())) < 2
+    voters = set(strong.wanted_voter_tags(placed, state.topology))
+    return len(voters.difference(state.away())) <= topology.quorum(len(voters))
 
 
 async def add_copies(server: Server, name: str, count: int, check: Check) -> None:

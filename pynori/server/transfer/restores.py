@@ -40,7 +40,7 @@ from pynori.server.databases.ongoing import check_tasks_on_shards
 from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
-from pynori.server.transfer.restored_copies import add_copies, has_two_voters, wanted_copy_count
+from pynori.server.transfer.restored_copies import add_copies, describe_copies, wanted_copy_count
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 from pynori.server.transfer.sharding.restores import ShardRestore, verify_parts
 from pynori.upgrade.cluster.shards import drop_eventual_setting
@@ -118,8 +118,7 @@ class Restore:
         except PynoriError as error:
             log.error("restore", f"{self._name} does not have its copies yet: {error}", db=self._name)
             return result | {"LeftOut": [*result.get("LeftOut", ()), f"the replication factor {count}: {error}"]}
-        warning = {"HasFailover": False} if has_two_voters(self._server, self._name) else {}
-        return result | {"ReplicationFactor": count} | warning
+        return result | {"ReplicationFactor": count} | describe_copies(self._server, self._name)
 
     def _check(self) -> None:
         """Raise an error if the restore has to stop. Any thread may call this."""
