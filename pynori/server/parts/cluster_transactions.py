@@ -27,9 +27,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from functools import reduce
+from functools import partial, reduce
 from typing import Any
 
 import msgspec
@@ -59,6 +59,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.upgrade.server.transactions import add_without_precedence
 
 Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transaction, and the results of its commands
 
@@ -431,32 +432,9 @@ class ClusterTransactions(Part):
         if transaction.has_precedence:
             self._add_with_precedence(batch, transaction, transaction.checked)
             return {}
-        return self._add_checked(batch, transaction, transaction.checked)
-
-    def _add_checked(self, batch: Batch, transaction: Transaction, versions: CheckedVersions) -> dict[int, Seen]:
-        batch.flags = 0
-        skipped = {}
-        for position, write in enumerate(self._checked_writes(transaction, versions)):
-            agreed: dict[str, Any] = {"source_change_vector": write.vector, "exact": True, "ticks": transaction.ticks}
-            if write.document is not None:
-                batch.put(write.id, write.document.encode(), **agreed)
-            elif write.deleted_collection is not None:
-                batch.delete(write.id, collection=write.deleted_collection, **agreed)
-            else:
-                skipped[position] = write.result()
-        return skipped
-
-    def _checked_writes(self, transaction: Transaction, versions: CheckedVersions) -> Iterator[_CheckedWrite]:
-        """Yield what each command of a checked transaction does. That is the same on every instance."""
-        exists: dict[bytes, bool] = {}  # by key, after the transaction's commands so far
-        for number, command in enumerate(transaction.commands, transaction.first):
-            vector = merge_vectors(versions.vector_of(command.id), self._vector_of(transaction, number))
-            id_key = key(command.id)
-            collection = None
-            if command.document is None and exists.get(id_key, command.id in versions.deleted_collections):
-                collection = versions.deleted_collections.get(command.id, "@empty")
-            exists[id_key] = command.document is not None
-            yield _CheckedWrite(command.id, command.document, vector, collection)
+        vector_of = partial(self._vector_of, transaction)
+        skipped = add_without_precedence(batch, transaction, transaction.checked, vector_of)
+        return {position: Seen(transaction.commands[position].id, True, "", has_deleted=False) for position in skipped}
 
     def _vector_of(self, transaction: Transaction, number: int) -> str:
         """Return the entries that the cluster gives to the document command with this number."""
@@ -528,22 +506,6 @@ class Seen:
     is_delete: bool
     change_vector: str
     has_deleted: bool = True  # For a delete: whether the document existed, as far as that is known.
-
-
-@dataclass(frozen=True, slots=True)
-class _CheckedWrite:
-    """A put or a deletion of a checked transaction."""
-
-    id: str
-    document: str | None  # None for a deletion
-    vector: str
-    deleted_collection: str | None  # None for a put, and for the deletion of a document that did not exist
-
-    def result(self) -> Seen:
-        if self.document is not None:
-            return Seen(self.id, is_delete=False, change_vector=self.vector)
-        has_deleted = self.deleted_collection is not None
-        return Seen(self.id, is_delete=True, change_vector=self.vector if has_deleted else "", has_deleted=has_deleted)
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
