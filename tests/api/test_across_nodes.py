@@ -253,5 +253,9 @@ def test_a_session_of_an_official_client_cannot_delete_what_another_has_deleted(
             with pytest.raises(RequestFailed, match="was deleted after it had been loaded"):
                 save(command, 2)
         elsewhere = update | {"Id": "vouchers/2", "OriginalChangeVector": f"A:1-{'x' * 21}A"}
-        assert save(elsewhere, 3)["Results"][0]["@id"] == "vouchers/2"
+        if client.get_json(f"/admin/databases/consistency?name={db.name}")["Consistency"] == "Eventual":
+            assert save(elsewhere, 3)["Results"][0]["@id"] == "vouchers/2"
+        else:  # One copy compares the versions, as a strong database does.
+            with pytest.raises(RequestFailed, match="has never been in this database"):
+                save(elsewhere, 3)
     assert db.get("vouchers/1") is None

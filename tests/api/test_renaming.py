@@ -198,7 +198,8 @@ def test_a_revert_restores_the_collection_that_a_cluster_wide_put_has_replaced(s
         id = parts.put({"number": 1})
         vector = parts.revisions(id)[0].change_vector
         put = {"Type": "PUT", "Id": id, "Document": {"@metadata": {"@collection": "Others"}}}
-        client.call("POST", f"/databases/{db.name}/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": [put]})
+        unchecked = f"/databases/{db.name}/bulk_docs?disableAtomicDocumentWrites=true"
+        client.call("POST", unchecked, {"TransactionMode": "ClusterWide", "Commands": [put]})
         assert db.get(id).collection == "Others"
         revert(server, db, id, vector)
         assert parts.get(id) == {"number": 1}

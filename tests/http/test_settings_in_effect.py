@@ -27,6 +27,7 @@ def test_dynamic_distribution_is_enabled_by_the_parameter_of_either_client(run, 
 def test_cluster_wide_session_can_create_a_document_that_an_ordinary_one_deleted(run, open_api, monkeypatch) -> None:
     async def main() -> None:
         async with open_api() as api:
+            await api.json("PUT", SETTINGS, {"Replication.Consistency": "Eventual"}, 204)
             bulk, load = DATABASE + "/bulk_docs", DATABASE + "/docs?txMode=ClusterWide&id=u/1"
             await api.json("GET", load, status=404)
             await api.json("POST", bulk, cluster_wide_put("u/1", None), 201)

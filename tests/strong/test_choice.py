@@ -57,12 +57,13 @@ def test_records_and_settings_that_do_not_name_the_mode_keep_it(cluster, db):
         assert not {"StrongSequence", "StrongConversion"} & record_of(other).keys()
 
 
-def test_a_session_overwrites_no_later_write_in_a_strong_database_with_one_copy(cluster):
+@pytest.mark.parametrize("settings", [{}, STRONG], ids=["default", "strong"])
+def test_a_session_overwrites_no_later_write_in_a_database_with_one_copy(cluster, settings):
     def save_in_session(count, loaded):
         command = {**put("things/1", {"Count": count}), "OriginalChangeVector": loaded["@metadata"]["@change-vector"]}
         database.save(command, TransactionMode="ClusterWide")
 
-    with cluster.database(0, 1, Settings=STRONG) as database:
+    with cluster.database(0, 1, Settings=settings) as database:
         database.store({"things/1": {"Count": 1}})
         outdated = database.load("things/1")
         database.store({"things/1": {"Count": 2}})
@@ -71,3 +72,8 @@ def test_a_session_overwrites_no_later_write_in_a_strong_database_with_one_copy(
         assert database.load("things/1")["Count"] == 2
         save_in_session(4, database.load("things/1"))
         assert database.load("things/1")["Count"] == 4
+        assert database.ask("GET", "/cmpxchg", key="rvn-atomic/things/1")["Results"]
+
+        database.save({"Type": "DELETE", "Id": "things/1"})  # It leaves the guard, which a session need not know.
+        assert database.send("GET", "/docs", id="things/1", txMode="ClusterWide").status == 404
+        database.save(put("things/1", {"Count": 5}), TransactionMode="ClusterWide")

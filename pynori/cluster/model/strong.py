@@ -218,6 +218,14 @@ def group_key(number: int) -> str:
     return f"{GROUP}{number}"
 
 
+def checks_only_guards(record: Mapping[str, Any]) -> bool:
+    """Return whether cluster-wide sessions are checked by their atomic guards alone, and so overwrite ordinary writes.
+
+    That takes the choice of multi-master, and no time with a log, whose commits have changed no guards.
+    """
+    return setting_of(record) == EVENTUAL and not is_strong(record) and END not in record
+
+
 def reservation_key(name: str) -> str:
     return RESERVED + to_lower(name)
 

@@ -263,9 +263,9 @@ class _Saving:
         try:
             if (opened.is_strong or request.listener.strong_groups) and strong_batches.is_for_sequence(request, batch):
                 return await strong_batches.post(request, batch)
-            if strong.END in record or strong.setting_of(record) == strong.STRONG:
-                return await strong_batches.post_without_log(request, batch)
-            return await cluster_batches.post(request, batch.commands)
+            if strong.checks_only_guards(record):
+                return await cluster_batches.post(request, batch.commands)
+            return await strong_batches.post_without_log(request, batch)
         except ConsistencyChanged:
             await request.server.state.driver.read_barrier()
             if opened.record["Etag"] == record["Etag"]:

@@ -142,7 +142,7 @@ def includes_guards(request: Request) -> bool:
     if request.text("txmode") != "ClusterWide":
         return False
     opened = request.open_database()
-    has_guards = not opened.is_strong and strong.END not in request.server.state.records.shared(opened.name)
+    has_guards = strong.checks_only_guards(request.server.state.records.shared(opened.name))
     return has_guards and opened.holds.has_all_documents
 
 

@@ -78,7 +78,7 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
 
 
 async def post_without_log(request: Request, parsed: ParsedBatch) -> Response:
-    """Commit a session in a database that has been strong, or has chosen to be and has only one copy.
+    """Commit a session in a database that needs no log because it has one copy, or that has been strong.
 
     The commits of a log change no guards, and guards notice no ordinary write. So the loaded versions are compared with
     the stored ones while the documents are held. The guards are read before that, and the cluster refuses the
@@ -117,6 +117,8 @@ def _compare_versions(database: Database, ids: list[str], writes: list[Put | Del
             stored = "" if head is None else head.change_vector
             if counts_of(stored) != counts_of(loaded):
                 reason = f"document '{id}' has the change vector '{stored}', but the session expects '{loaded}'"
+                if not stored:
+                    reason = f"document '{id}' was deleted after it had been loaded, or has never been in this database"
                 raise _violation(id, loaded, stored, reason)
         written_keys.add(key(id))
 
