@@ -40,7 +40,7 @@ class RestoreOrder:
     skip_indexes: bool = False
     start_tasks: bool = False  # Also start the tasks whose destinations the original may still write to.
     replication_factor: int | None = None  # If None, three, or as many as the original had if that is more.
-    consistency: str | None = None  # "Strong" or "Eventual". If None, that of the original.
+    consistency: str | None = None  # "Strong" or "Eventual". If None, what the original names, or else the default.
     allow_partial: bool = False  # Restore into a folder, although only a server can store some of the data.
     # The backup has the latest state of its database, so that generated ids go on as they are.
     is_copy: bool = False

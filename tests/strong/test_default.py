@@ -228,6 +228,23 @@ def test_a_copy_is_not_reported_on_a_node_that_is_down(cluster):
     assert "no failover yet, because node C does not respond" in output
 
 
+def test_a_unique_rule_keeps_a_database_from_the_multi_master_default_of_its_server(tmp_path):
+    def declare_rule(url):
+        with pynori.open(f"{url}/db") as db:
+            db.collection("Users", unique=["mail"]).put({"mail": "ada"})
+
+    async def steps(cluster):
+        a, _ = await cluster.of(2)
+        await a.state.records.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)  # without a setting
+        await a.server.databases.until_made("db")
+        await asyncio.to_thread(declare_rule, a.server.url)
+        await a.server.databases.add_instance("db", "B", None)
+        await until(lambda: len(a.state.records.instances("db")) == 2)
+        assert strong.is_strong(a.state.records.shared("db"))
+
+    cluster_of_nodes.run(tmp_path, steps, consistency="Eventual")
+
+
 @pytest.mark.parametrize("server_mode", ["Strong", "Eventual"])
 def test_replicas_that_never_chose_follow_the_server_and_their_conflicts_lose_nothing(tmp_path, server_mode):
     async def steps(cluster):
