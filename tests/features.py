@@ -20,7 +20,7 @@ FEATURES = {
     "subscriptions of shards": f"{SHARDING}/test_subscriptions.py::test_loads_and_includes_reach_other_shards",
     "ETL from shards": f"{SHARDING}/test_tasks.py::test_etl_loads_from_other_shards_and_adds_up_its_failures",
     "the balancer of shards": f"{SHARDING}/test_balancer.py::test_a_large_shard_is_split_in_halves",
-    "a cluster in the simulation": f"{SIMULATION}/test_nodes.py::test_a_seed_gives_the_same_history[3]",
+    "a cluster in the simulation": f"{SIMULATION}/test_nodes.py::test_a_seed_gives_the_same_history[5004]",
     "the key-value service in the simulation": (
         "tests/system/keyvalue/test_simulation.py::test_the_first_use_of_a_shard_waits_for_no_timer"
     ),

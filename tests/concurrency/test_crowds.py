@@ -1,8 +1,11 @@
 """Many concurrent callers get the responses of a lone caller, the process lives, and no race is detected."""
 
+import pytest
+
 from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
 from tests.concurrency import runs
+from tests.samples import sampled
 
 SECONDS = 30
 SEED = 1
@@ -25,6 +28,7 @@ def test_a_server(tmp_path):
     assert {route for route in for_applications - routes_used if route[1] not in LEFT_OUT} == set()
 
 
-def test_an_embedded_database(tmp_path):
-    failures = runs.run_embedded(tmp_path, SECONDS, SEED)
+@pytest.mark.parametrize("seconds", sampled((8, SECONDS), in_suite=1))
+def test_an_embedded_database(tmp_path, seconds):
+    failures = runs.run_embedded(tmp_path, seconds, SEED)
     assert not failures, "\n".join(failures)

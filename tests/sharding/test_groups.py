@@ -8,6 +8,7 @@ import pytest
 from pynori.indexes.definition import IndexDefinition
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.rql.parser import parse
+from tests.samples import sampled
 from tests.sharding.databases import Pair, Refused, put
 from tests.waiting import wait_until
 
@@ -182,9 +183,10 @@ def compare_random_queries(pair, cluster, rand, count):
     assert result_count > count
 
 
-def test_random_queries_give_the_unsharded_results(shop, cluster):
+@pytest.mark.parametrize("count", sampled((50, 150), in_suite=1))
+def test_random_queries_give_the_unsharded_results(shop, cluster, count):
     print("seed", SEED)
-    compare_random_queries(shop, cluster, random.Random(SEED), 150)
+    compare_random_queries(shop, cluster, random.Random(SEED), count)
 
 
 def test_random_queries_after_changes_and_during_and_after_a_split(pair, cluster):

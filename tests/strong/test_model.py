@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.samples import sampled
+
 HERE = Path(__file__).parent
 MODELS = ("gate.pml", "pending.pml")
 BUGS = sorted({(model, bug) for model in MODELS for bug in re.findall(r"BUG_[A-Z_]+", (HERE / model).read_text())})
@@ -25,6 +27,6 @@ def test_the_protocol_holds_in_all_states(tmp_path, model):
     assert "too small" not in report
 
 
-@pytest.mark.parametrize(("model", "bug"), BUGS)
+@pytest.mark.parametrize(("model", "bug"), sampled(BUGS, in_suite=2))
 def test_each_rule_is_needed(tmp_path, model, bug):
     assert "assertion violated" in check_model(tmp_path, model, bug)

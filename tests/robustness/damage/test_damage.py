@@ -23,9 +23,8 @@ from tests.robustness.damage.runner import Case, Tally, run
 from tests.robustness.damage.sample import DATA, PAGE_SIZE, Sample, read_files, write_files
 from tests.robustness.damage.soak import damage_pages, flip_bits
 from tests.robustness.damage.structured import KINDS
+from tests.samples import sampled
 
-FLIPS = int(os.environ.get("PYNORI_DAMAGE_FLIPS", "3000"))
-CASES = 5_000
 SEED = 1
 
 
@@ -36,19 +35,21 @@ def assert_sound(tally: Tally, count: int) -> None:
     assert not tally.failures, "\n".join(tally.failures[:20])
 
 
-def test_flipped_bits(sample: Sample) -> None:
+@pytest.mark.parametrize("count", sampled((600, 3_000), in_suite=1))
+def test_flipped_bits(sample: Sample, count: int) -> None:
     """A flipped bit is reported with its place, unless its byte does not matter."""
-    tally = flip_bits(sample, SEED * FLIPS, FLIPS)
-    assert_sound(tally, FLIPS)
-    assert tally.words["refused"] > FLIPS // 3
+    tally = flip_bits(sample, SEED * count, count)
+    assert_sound(tally, count)
+    assert tally.words["refused"] > count // 3
 
 
-def test_structured_damage(sample: Sample, other: Sample) -> None:
+@pytest.mark.parametrize("count", sampled((1_000, 5_000), in_suite=1))
+def test_structured_damage(sample: Sample, other: Sample, count: int) -> None:
     """Pages zeroed, swapped, copied, foreign or stale; files cut, missing, renamed, foreign; headers of all kinds."""
-    tally = damage_pages(sample, other, SEED, CASES)
-    assert_sound(tally, CASES)
-    assert tally.words["refused"] > CASES // 3
-    assert tally.words["old"] < CASES // len(KINDS)
+    tally = damage_pages(sample, other, SEED, count)
+    assert_sound(tally, count)
+    assert tally.words["refused"] > count // 3
+    assert tally.words["old"] < count // len(KINDS)
 
 
 def test_deaths_and_hangs_are_seen(sample: Sample) -> None:

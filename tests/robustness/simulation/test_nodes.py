@@ -15,7 +15,7 @@ PARTS = 8
 SEEDS_PER_PART = 12
 
 
-@pytest.mark.parametrize("part", sampled(range(PARTS), in_suite=2))
+@pytest.mark.parametrize("part", sampled(range(PARTS), in_suite=1))
 def test_histories_are_right(part: int) -> None:
     """Under faults of all kinds everything holds that clients were told; after them every node is in order again."""
     acts = 0
@@ -27,7 +27,7 @@ def test_histories_are_right(part: int) -> None:
     assert acts > 20 * SEEDS_PER_PART
 
 
-@pytest.mark.parametrize("seed", (3, 11, 5004))  # in the last, a node stops with many open connections
+@pytest.mark.parametrize("seed", sampled((5004, 3, 11), in_suite=1))  # in 5004, a node stops with many open connections
 def test_a_seed_gives_the_same_history(seed: int) -> None:
     """Runs of a seed are equal event for event: traced or not, and in a process that orders its sets otherwise."""
     first, second = run(seed), run(seed, is_traced=True)

@@ -9,6 +9,7 @@ import pytest
 
 from pynori.drill.key_clients import Request
 from tests.planting import ROOT
+from tests.samples import sampled
 from tests.system.keyvalue import scale
 from tests.system.keyvalue.world import Plan, made, run
 
@@ -58,18 +59,18 @@ print(next(filter(None, (run(seed, plan).failure for seed in range(40))), ""))
 """
 
 
-@pytest.mark.parametrize(
-    ("bug", "armed", "shards"),
-    [
-        ("a woken leader reads without asking its followers", ("sleep",), 2),
-        ("an election loses the idempotency keys", ("stop",), 2),
-        ("a transaction checks only its first condition", ("slow disk",), 2),
-        ("a renewal does not extend a lease", ("slow disk",), 2),
-        ("the last waiter gets the lock", ("slow disk",), 2),
-        ("a guard takes the token of an earlier holder", ("slow disk",), 2),
-        ("a read of an unused shard skips the barrier", ("partition",), 64),
-    ],
-)
+PLANTED_BUGS = [
+    ("a woken leader reads without asking its followers", ("sleep",), 2),
+    ("an election loses the idempotency keys", ("stop",), 2),
+    ("a transaction checks only its first condition", ("slow disk",), 2),
+    ("a renewal does not extend a lease", ("slow disk",), 2),
+    ("the last waiter gets the lock", ("slow disk",), 2),
+    ("a guard takes the token of an earlier holder", ("slow disk",), 2),
+    ("a read of an unused shard skips the barrier", ("partition",), 64),
+]
+
+
+@pytest.mark.parametrize(("bug", "armed", "shards"), sampled(PLANTED_BUGS, in_suite=2))
 def test_a_planted_bug_is_found(bug: str, armed: tuple[str, ...], shards: int) -> None:
     command = [sys.executable, "-c", HUNT.format(bug=bug, armed=armed, shards=shards)]
     assert "not linearizable" in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
