@@ -54,11 +54,12 @@ def test_a_short_request_ends_at_its_deadline_and_long_work_goes_on(tmp_path, mo
         may_commit = hold_back(monkeypatch, Member, "_append")
         by_prefix = {"Commands": [{"Type": "DELETE", "Id": "things/", "IdPrefixed": True}]}
         long_work = [
-            asyncio.ensure_future(ask(a, "POST", BATCH, body, 201))
-            for body in (put("large", Text="x" * 600_000), by_prefix)
+            asyncio.ensure_future(ask(node, "POST", BATCH, body, 201))
+            for node, body in ((a, put("large", Text="x" * 600_000)), (a, by_prefix), (b, by_prefix))
         ]
+        fields = {"Query": "from Things", "IdPrefixed": True}  # In a document, these mean nothing.
         for node in (a, b):
-            for method, path, body in (("PUT", DOCS + "late", {}), ("POST", BATCH, put("late"))):
+            for method, path, body in (("PUT", DOCS + "late", fields), ("POST", BATCH, put("late", **fields))):
                 assert "may or may not be stored" in (await ask(node, method, path, body, 500))["Message"]
         may_commit.set()
         await asyncio.gather(*long_work)
