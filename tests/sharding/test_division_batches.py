@@ -4,9 +4,12 @@ from unittest import mock
 
 import pytest
 
+from pynori.cluster.model import sharding
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.sharding.resharding import NotReady
+from pynori.sharding.strong import fences
 from pynori.sharding.strong.conditions import Conditions
+from pynori.sharding.strong.notes import LOCKS
 from pynori.sharding.strong.participant import Participant
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster, simulated_logs
 from tests.sharding.databases import put
@@ -92,3 +95,35 @@ def test_a_member_that_has_not_heard_of_the_division_lifts_no_lock(cluster):
         released.append(True)
         cluster.wait(1)
     assert stored_halves(db) == [True, True]
+
+
+@pytest.mark.parametrize("knows_division", [False, True])
+def test_a_member_with_an_old_record_lifts_no_lock_or_fence_in_its_files(cluster, knows_division):
+    """A member can have newer files than its record, because an exact copy waits for no record."""
+    db = create(cluster, 3)
+    records = cluster.nodes[C].server.state.records
+    old_record = records.shared(NAME)
+    divide(cluster, db)
+    source = cluster.leader.state.sharded.get(NAME).shards[0]
+    if knows_division:
+        old_record = records.shared(NAME)
+    assert sharding.is_shard(old_record) == knows_division
+    with stopping_before(cluster, Participant, "decide") as released:
+        start_batch(cluster)
+    late = cluster.nodes[C].find(NAME)
+    notes = late.shard.instance.notes
+    fence = fences.fence_name(source.group_id, cluster.leader.state.raft_index + 1)
+    cluster.run(cluster.nodes[A].find(NAME).shard.instance.notes.write(LOCKS, fence, fences.FENCE_BODY))
+    cluster.wait(0.3)
+    locks = notes.names(LOCKS)
+    assert len(locks) == 2
+
+    async def follow_old_record():
+        late.strong._fences.follow(old_record)
+
+    cluster.nodes[C].run("follow", follow_old_record())
+    cluster.wait(0.5)
+    assert notes.names(LOCKS) == locks
+    released.append(True)
+    cluster.wait(1)
+    assert notes.names(LOCKS) == [fence]
