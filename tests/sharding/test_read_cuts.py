@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 
 import pytest
@@ -11,6 +11,7 @@ import pynori
 from tests.sharding.databases import put
 
 ROUNDS = 8
+WRITES_PER_READ = 3  # of each writer at most, so that a slow machine does not multiply the work
 STALE = {"Pynori-Read-Consistency": "stale"}
 BY_BALANCE = {
     "Name": "Balances",
@@ -26,21 +27,37 @@ BY_OTHER = {
 
 @contextmanager
 def repeating(*writes):
-    """Call each function with 1, 2, 3 and so on, in a thread of its own."""
-    stop = threading.Event()
+    """Call each function with 1, 2, 3 and so on, in a thread of its own.
 
-    def repeat(write):
+    Yield a function that returns the rounds of a reader. The writers run while that has begun a round lately.
+    """
+    stop = threading.Event()
+    permits = [threading.BoundedSemaphore(WRITES_PER_READ) for _ in writes]
+
+    def repeat(write, own_permits):
         for number in count(1):
-            write(number)
+            own_permits.acquire()
             if stop.is_set():
                 return
+            write(number)
+
+    def renew_permits():
+        for own_permits in permits * WRITES_PER_READ:
+            with suppress(ValueError):  # It has them all.
+                own_permits.release()
+
+    def rounds(round_count=ROUNDS):
+        for number in range(round_count):
+            renew_permits()
+            yield number
 
     with ThreadPoolExecutor() as pool:
-        writers = [pool.submit(repeat, write) for write in writes]
+        writers = [pool.submit(repeat, *pair) for pair in zip(writes, permits, strict=True)]
         try:
-            yield
+            yield rounds
         finally:
             stop.set()
+            renew_permits()
     for writer in writers:
         writer.result()
 
@@ -53,8 +70,8 @@ def test_a_query_that_sees_a_write_sees_the_earlier_writes_of_other_shards(db):
         for id in ids:
             db.store({id: {"Number": number}})
 
-    with repeating(write_in_order):
-        for _ in range(5 * ROUNDS):
+    with repeating(write_in_order) as rounds:
+        for _ in rounds(5 * ROUNDS):
             found = {thing["@metadata"]["@id"]: thing["Number"] for thing in db.query("from Things")["Results"]}
             first, second, third = map(found.get, ids)
             assert first >= second >= third >= first - 1
@@ -73,8 +90,8 @@ def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
         assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
         assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
     for body in (query | brief_wait, facets | brief_wait):
-        timeout = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"}).json
-        assert (timeout["IsStale"], timeout["Results"]) == (True, [])
+        refusal = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"})
+        assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
     for members, headers in (
         ({}, STALE),
         ({"AllowStale": True}, {}),
@@ -84,9 +101,6 @@ def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
         assert (response["IsStale"], response["Results"]) == (True, [])
     with pynori.open(f"{db.url}/{db.name}", allow_stale=True) as database:
         assert database.query("from index Balances").is_stale
-
-
-# The tests below share `bank`, whose writers run until the module ends and would slow down any other test.
 
 
 def increment(id, delta):
@@ -116,8 +130,8 @@ def bank(request, cluster):
 
         move(0)
         move_counters(0)
-        with repeating(move, move_counters):
-            yield db, ids
+        with repeating(move, move_counters) as rounds:
+            yield db, ids, rounds
 
 
 def balances(documents):
@@ -203,12 +217,13 @@ TOTALS = {
 
 @pytest.mark.parametrize("name", TOTALS)
 def test_no_read_sees_half_of_a_batch(bank, name):
-    assert [TOTALS[name](*bank) for _ in range(ROUNDS)] == [400] * ROUNDS
+    db, ids, rounds = bank
+    assert [TOTALS[name](db, ids) for _ in rounds()] == [400] * ROUNDS
 
 
 def test_no_count_sees_half_of_a_batch(bank):
-    db, _ = bank
-    for _ in range(ROUNDS):
+    db, _, rounds = bank
+    for _ in rounds():
         assert db.query("from Tokens limit 0")["TotalResults"] == 1
         assert db.ask("GET", "/collections/stats")["Collections"]["Tokens"] == 1
         assert db.ask("GET", "/stats")["CountOfDocuments"] == 4

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.errors import IndexIsStale, RequestTimeout
+from pynori.errors import RequestTimeout
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
@@ -26,7 +26,6 @@ from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
 from pynori.queries.dependencies import is_volatile
-from pynori.queries.facts import Facts
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.runtime.scheduling import gil
@@ -66,16 +65,9 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     query_request = await _query_of(request, **changes)
     if query_request.debug == "explain":
         return await settle(orchestrator.forward(orchestrator.any_shard()))
-    try:
-        if aggregates.handles(orchestrator, query_request):
-            return await aggregates.respond(orchestrator, query_request)
-        query = await open_query(orchestrator, query_request)
-    except IndexIsStale:
-        if query_request.wait_ms is None or b"raven-client-version" not in request.fields:
-            raise
-        # RavenDB's clients raise their own timeout for this. An error would reach the program as another class.
-        facts = Facts(parsed(query_request).source.name, request.server.node_tag, 0, is_stale=True)
-        return json_response({"Results": [], "Includes": {}} | facts.ending((), clock, began_ms))
+    if aggregates.handles(orchestrator, query_request):
+        return await aggregates.respond(orchestrator, query_request)
+    query = await open_query(orchestrator, query_request)
     etag = str(query.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if is_volatile(query.plan.query) else b"")
     if query_request.wants_stamp:
