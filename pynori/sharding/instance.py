@@ -60,6 +60,7 @@ from pynori.sharding.strong.calls import PUBLISH
 from pynori.sharding.strong.conditions import Condition, Conditions
 from pynori.sharding.strong.coordinator import Coordinator, Terms
 from pynori.sharding.strong.fences import FENCE_BODY, fence_name, has_later_fence
+from pynori.sharding.strong.lock_queue import Waiter
 from pynori.sharding.strong.notes import CUT, DECISIONS, LOCKS, AgreedNotes, Intent, cut_name
 from pynori.sharding.strong.participant import Participant
 from pynori.sharding.strong.resolver import Resolver
@@ -381,8 +382,11 @@ class ShardInstance:
         return await self._commit_past_locks(batch, is_accepted)
 
     def _commit_past_locks(self, batch: Batch, is_accepted: bool) -> Awaitable[list[CommandResult]]:
-        submit = self._database.submit_here
-        return self.notes.past_locks(lambda: submit(copy_batch(batch), is_accepted), self._lock_deadline())
+        return self._submit_past_locks(batch, lambda copy: self._database.submit_here(copy, is_accepted))
+
+    def _submit_past_locks(self, batch: Batch, submit: Callable[[Batch], Awaitable[Result]]) -> Awaitable[Result]:
+        waiter = Waiter(partial(Lock, batch))
+        return self.notes.past_locks(lambda: submit(copy_batch(batch)), waiter, self._lock_deadline())
 
     async def _write_elsewhere(self, batch: Batch, split: Split) -> list[CommandResult]:
         """Forward a batch whose commands all belong to one other shard."""
@@ -402,7 +406,7 @@ class ShardInstance:
 
     async def write_frame(self, batch: Batch, submit: Callable[[Batch], Awaitable[Applied]]) -> Applied:
         await self.wait_for_locks(batch, is_accepted=True)
-        return await self.notes.past_locks(lambda: submit(copy_batch(batch)), self._lock_deadline())
+        return await self._submit_past_locks(batch, submit)
 
     async def _write_if_locked(
         self, first_attempt: Awaitable[list[CommandResult]], batch: Batch, is_accepted: bool

@@ -30,6 +30,7 @@ from pynori.sharding.shards import Instance, Shards, together
 from pynori.sharding.strong.calls import PATIENCE_S
 
 _GIVE_CALL: Final = "give precedence"
+_FINISH_CALL: Final = "finish running writes"
 _END_CALL: Final = "end precedence"
 _STAMP_CALL: Final = "stamp"
 _READ_WAIT_MS_MIN: Final = 1_000
@@ -64,18 +65,29 @@ async def for_read(shards: Shards, rand: Rand, collection_keys: Sequence[bytes],
 
 
 async def _give_all(shards: Shards, name: str, wanted: PrecedenceRequest, collection_keys: Sequence[bytes]) -> None:
+    """Hold later writes back in all shards, and only then wait for the running ones, whose locks those would take."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(wanted.wait_ms, limits.PRECEDENCE_MS_MAX) / 1_000
+    givers: list[Instance] = []
 
     async def give(instance: Instance) -> str:
         wait_s = max(0.0, deadline - loop.time())
-        return str(await shards.network.send(instance, _GIVE_CALL, (name, wanted, collection_keys, wait_s)))
+        leader = await shards.network.send(instance, _GIVE_CALL, (name, wanted, collection_keys, wait_s))
+        givers.append(instance)
+        return str(leader)
+
+    async def finish_writes(instance: Instance) -> None:
+        # A write that is still running would outdate the attempt, which keeps half of its time.
+        wait_s = min(deadline - loop.time(), min(wanted.duration_ms, limits.PRECEDENCE_MS_MAX) / 2 / 1_000)
+        with suppress(PynoriError):
+            await shards.network.send(instance, _FINISH_CALL, (max(PATIENCE_S, wait_s),))
 
     for shard in shards.map.shards:
         with suppress(PynoriError):
             instance, leader = await shards.reach(shard, give, writes=False)
             if leader not in ("", instance.node):  # It gets the requests that name the shard.
                 await give(Instance.of(shard, leader))
+    await together(map(finish_writes, givers))
 
 
 async def _read_stamp(shards: Shards, shard: Shard) -> str:
@@ -99,7 +111,7 @@ async def end(shards: Shards, id: str) -> None:
 
 
 async def _serve_give(opened: OpenDatabase, name: str, sent: Any, collection_keys: list[bytes], wait_s: float) -> str:
-    """Enter the queue, and wait for it and for the writes that have passed it. Return the tag of the leader, if any."""
+    """Enter the queue, and wait for the earlier entries. Return the tag of the leader, if any."""
     wanted = msgspec.convert(sent, PrecedenceRequest)
     instance = instance_of(opened)
     queue = opened.database.precedence
@@ -109,12 +121,8 @@ async def _serve_give(opened: OpenDatabase, name: str, sent: Any, collection_key
         reads, writes = await instance.read_in_thread(footprints_of, queue, wanted)
     entry = queue.enter(reads, writes, wanted.duration_ms, name)
     entry.is_read = bool(collection_keys)
-    loop = asyncio.get_running_loop()
-    wait_end = loop.time() + wait_s
     try:
         await queue.wait(entry, wait_s * 1_000)
-        # A write that is still running would outdate the attempt, which keeps half of its time.
-        await instance.finish_writes(max(PATIENCE_S, min(wait_end - loop.time(), entry.duration_ms / 2 / 1_000)))
     except BaseException:
         queue.leave(entry)
         raise
@@ -123,5 +131,6 @@ async def _serve_give(opened: OpenDatabase, name: str, sent: Any, collection_key
 
 def register(calls: ShardCalls) -> None:
     calls.register(_GIVE_CALL, _serve_give, Needs.ADMITTED)
+    calls.register(_FINISH_CALL, lambda opened, wait_s: instance_of(opened).finish_writes(wait_s), Needs.ADMITTED)
     calls.register(_END_CALL, lambda opened, name: opened.database.precedence.end(name), Needs.OPEN)
     calls.register(_STAMP_CALL, lambda opened: stamp_of(opened.database, opened.database.last_etag))

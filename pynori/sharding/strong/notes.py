@@ -14,11 +14,13 @@ import msgspec
 from pynori_core.documents import Batch, CommandResult
 from pynori_core.writer import SHARD_LOCKS, blocking_lock, changed_keys, lock_has_any, write_agreed_note
 
+from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
 from pynori.errors import Corrupt, DatabaseClosed, Overloaded, PartLocked, ShardMoved, ShardUnavailable, with_our_errors
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance
+from pynori.sharding.strong.lock_queue import LockQueue, Waiter
 from pynori.sharding.surveys import ChangedKeys
 from pynori.strong.host import SequenceEnded
 
@@ -34,6 +36,7 @@ SLOT: Final = b""  # the name of the note among them that has the id of the only
 FENCE: Final = b"fence/"
 CUT: Final = b"cut/"
 _CATCH_UP_S: Final = 0.1  # after which a member that waits for a lock asks whether it has missed a commit
+_BUSY: Final = "nothing was written, because other batches kept locking a document. Try again."
 
 Result = TypeVar("Result")
 
@@ -97,6 +100,7 @@ class AgreedNotes:
     def __init__(self, database: Database) -> None:
         self._database = database
         self._overdue: set[bytes] = set()  # the locks for which somebody has waited in vain
+        self._queue = LockQueue()
         self._has_log = True
         self._taking_count = 0  # of the locks that are on their way to the writer
         self._is_unlocked = False  # known only without a log, when every lock is taken through this object
@@ -175,13 +179,16 @@ class AgreedNotes:
         write_agreed_note(batch, id, name, body)
         await (self.take_lock(batch) if id == LOCKS and body else self._database.submit_here(batch))
 
-    async def wait_for_release(self, lock_name: bytes, deadline: float | None) -> None:
+    async def wait_for_release(self, lock_name: bytes, deadline: float) -> None:
         """Return when a lock is gone. Raises ShardUnavailable at the deadline, a time of the event loop.
 
         After that, waits for the same lock are short. Patches would otherwise hold each other up in their queue.
+        If most of the time has gone to other locks, this one is not to blame, and the error is Overloaded.
         """
+        now = asyncio.get_running_loop().time()
+        is_to_blame = lock_name in self._overdue or deadline - now > limits.SHARD_LOCK_WAIT_MS_MAX / 1_000 / 2
         if lock_name in self._overdue:
-            deadline = asyncio.get_running_loop().time() + _CATCH_UP_S
+            deadline = now + _CATCH_UP_S
         committed = asyncio.Event()
         self._database.listen(committed.set)
         try:
@@ -190,6 +197,8 @@ class AgreedNotes:
                     committed.clear()
                     await self._wait_for_commit(committed)
         except TimeoutError:
+            if not is_to_blame:
+                raise Overloaded(_BUSY) from None
             self._overdue = {lock_name, *self._overdue.intersection(self.names(LOCKS))}
             raise ShardUnavailable(
                 f"a document of '{self._database.name}' is locked by a batch over several shards that has not ended. "
@@ -205,18 +214,35 @@ class AgreedNotes:
                 return
         await self.catch_up()
 
-    async def past_locks(self, write: Callable[[], Awaitable[Result]], deadline: float | None) -> Result:
+    async def past_locks(
+        self, write: Callable[[], Awaitable[Result]], waiter: Waiter, deadline: float | None
+    ) -> Result:
         """Repeat a write for as long as the writer refuses it for a lock. Without a deadline, raise PartLocked."""
-        while True:
-            try:
-                return await write()
-            except Overloaded as error:
-                if not (lock_name := blocking_lock(error)):
-                    raise
-            if is_closure(lock_name):  # It may be waiting for the other locks of this very batch.
-                raise ShardMoved(f"'{self._database.name}' is being replaced, or is taking a snapshot")
-            if deadline is None:
-                raise PartLocked("another batch over several shards has locked a document")
-            await self.wait_for_release(lock_name, deadline)
-            if asyncio.get_running_loop().time() > deadline:
-                raise Overloaded("nothing was written, because other batches kept locking a document. Try again.")
+        try:
+            while True:
+                try:
+                    return await write()
+                except Overloaded as error:
+                    if not (lock_name := blocking_lock(error)):
+                        raise
+                if is_closure(lock_name):  # It may be waiting for the other locks of this very batch.
+                    raise ShardMoved(f"'{self._database.name}' is being replaced, or is taking a snapshot")
+                if deadline is None:
+                    raise PartLocked("another batch over several shards has locked a document")
+                self._queue.enter(waiter)
+                await self.wait_for_release(lock_name, deadline)
+                if asyncio.get_running_loop().time() > deadline:
+                    raise Overloaded(_BUSY)
+        finally:
+            self._queue.leave(waiter)
+
+    async def lock_in_turn(self, take: Callable[[], Awaitable[object]], waiter: Waiter, deadline: float | None) -> None:
+        """As `past_locks`, for a write that takes a lock. The writes that wait for its documents go first."""
+        try:
+            if deadline is not None:
+                await self._queue.wait_for_turn(waiter, deadline)
+            elif self._queue.is_in_way_of(waiter):
+                raise PartLocked("another write is waiting for a document")
+            await self.past_locks(take, waiter, deadline)
+        finally:
+            self._queue.leave(waiter)

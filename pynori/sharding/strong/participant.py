@@ -22,6 +22,7 @@ from pynori_core.writer import (
 from pynori import limits
 from pynori.documents import receipts
 from pynori.documents.database import Database
+from pynori.documents.locks import Lock
 from pynori.documents.trial import try_batch
 from pynori.errors import Overloaded, with_our_errors
 from pynori.runtime.scheduling import gil
@@ -31,6 +32,7 @@ from pynori.sharding.parts import Part, Split, records_of
 from pynori.sharding.strong.conditions import Conditions, add_erasure
 from pynori.sharding.strong.extension_checks import confirm_extensions
 from pynori.sharding.strong.kept_results import add_guides, part_receipt_name, part_results_in
+from pynori.sharding.strong.lock_queue import Waiter
 from pynori.sharding.strong.notes import (
     CONDITIONS,
     DECISIONS,
@@ -60,7 +62,9 @@ class Participant:
         part = await gil.run(is_large(own), partial(Part.of_documents, own))
         taking = await gil.run(is_large(own), partial(_taking_of, id, intent, own, _further_keys(part)))
         expect_agreed_note(taking, GENERATION, b"", generation)
-        await self._notes.past_locks(lambda: self._notes.take_lock(copy_batch(taking)), deadline)
+        await self._notes.lock_in_turn(
+            lambda: self._notes.take_lock(copy_batch(taking)), _waiter_for(own, part), deadline
+        )
 
     async def decide(
         self, id: bytes, own: Batch, split: Split, decision: Decision, is_accepted: bool, has_condition: bool = False
@@ -105,7 +109,7 @@ class Participant:
             finally:
                 await taken
 
-        await self._notes.past_locks(take_and_try, deadline)
+        await self._notes.lock_in_turn(take_and_try, _waiter_for(batch, part), deadline)
         await gil.run(part.is_large, partial(confirm_extensions, self._database, part))
         return self._database.next_timestamp()
 
@@ -149,6 +153,10 @@ def _abort_of(id: bytes) -> Batch:
 
 def is_large(batch: Batch) -> bool:
     return batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX or len(batch) > limits.GIL_STEP_ITEMS
+
+
+def _waiter_for(batch: Batch, part: Part) -> Waiter:
+    return Waiter(lambda: Lock(batch, more_keys=_further_keys(part)))
 
 
 def _further_keys(part: Part) -> Iterable[bytes]:
