@@ -7,11 +7,12 @@ from contextlib import closing
 
 import pytest
 import ravendb
+from ravendb.documents.operations.statistics import GetStatisticsOperation
 from ravendb.exceptions.raven_exceptions import RavenException
 
 import pynori
 from tests.sharding.databases import Endpoint, put
-from tests.strong.clusters import PYTHON_CLIENT, strong_database
+from tests.strong.clusters import PYTHON_CLIENT, STRONG, strong_database
 from tests.strong.faulty_server import fault, running_faulty_cluster
 from tests.strong.operations import documents_of
 from tests.waiting import wait_until
@@ -45,6 +46,36 @@ def test_a_refusal_does_not_make_the_python_client_store_an_empty_attachment(clu
     stored = db.load("things/1")["@metadata"]["@attachments"]
     assert {attachment["Name"]: attachment["Size"] for attachment in stored} == outcomes
     assert 0 < len(outcomes) < 6
+
+
+@pytest.mark.parametrize("shard_count", [0, 3])
+def test_a_node_that_is_down_does_not_make_the_python_client_store_an_empty_attachment(cluster, shard_count, dead_url):
+    with (
+        cluster.database(shard_count, 3, Settings=STRONG) as db,
+        closing(ravendb.DocumentStore(db.url, db.name)) as store,
+    ):
+        db.save(put("things/1", {}))
+        wait_until(lambda: len(db.server.ask("GET", "/topology", name=db.name)["Nodes"]) == 3)
+        store.initialize()
+        assert store.maintenance.send(GetStatisticsOperation())
+        with pytest.raises(RavenException, match="has arrived empty"):
+            for name in "abcdef":  # The client asks the nodes in turn.
+                for node in store.get_request_executor().topology_nodes[:-1]:
+                    node.url = dead_url
+                save_photo(store, name)
+        stored = db.load("things/1")["@metadata"].get("@attachments", [])
+        assert {attachment["Size"] for attachment in stored} <= {len(PHOTO)}
+
+
+def test_the_python_client_stores_an_empty_attachment_where_that_is_certain(cluster, db):
+    def put_empty(database, **query):
+        database.save(put("things/1", {}))
+        return database.send("PUT", "/attachments", b"", PYTHON_CLIENT, id="things/1", name="empty", **query).status
+
+    assert put_empty(db) == 400
+    assert put_empty(db, contentType="application/x-empty") == 201
+    with cluster.database() as single:
+        assert put_empty(single) == 201
 
 
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/attachments"), ("POST", "/bulk_insert")])

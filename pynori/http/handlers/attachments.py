@@ -32,6 +32,7 @@ from pynori.documents.uploads import Uploads, check_size
 from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, from_engine, with_our_errors
 from pynori.http.core.conditions import expected_version, needs_version
 from pynori.http.core.request import Request
+from pynori.http.core.resending import refuse_drained_stream
 from pynori.http.core.response import (
     Answer,
     Deferred,
@@ -99,7 +100,9 @@ async def put(request: Request) -> Response:
     with closing(Uploads(database.contents)) as uploads:
         while piece := await request.stream.read():
             await uploads.write(piece)
-        command = put_attachment(id, name, content_type, await uploads.finish(), expected(request))
+        upload = await uploads.finish()
+        refuse_drained_stream(request, name, content_type, upload.content.size_bytes)
+        command = put_attachment(id, name, content_type, upload, expected(request))
         await uploads.store()
         (result,) = await database.extend(command)
     return json_response(described(id, Attachment.written(result)), 201)

@@ -57,6 +57,7 @@ from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
+from pynori.http.core.resending import refuse_drained_stream
 from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
 from pynori.http.handlers import cluster_batches, request_ids, strong_batches
 from pynori.http.handlers.identities import write_identified
@@ -111,7 +112,7 @@ async def post_parts(request: Request) -> Answer:
     saving = _Saving(request, database)
     batch = await gil.run(saving.is_long, saving.parse)
     with closing(Uploads(database.contents)) as uploads:
-        await _receive_attachments(batch.commands, parts, uploads)
+        await _receive_attachments(request, batch.commands, parts, uploads)
         write = partial(saving.write_parsed, batch)
         if QUERY_KEY in request.query:
             repeat = partial(repeat_response, database, request.body)
@@ -415,16 +416,20 @@ async def _receive_commands(request: Request, parts: Parts) -> None:
     await request.make_strict()  # the parts cannot be read a second time
 
 
-async def _receive_attachments(commands: Sequence[AnyCommand], parts: Parts, uploads: Uploads) -> None:
+async def _receive_attachments(
+    request: Request, commands: Sequence[AnyCommand], parts: Parts, uploads: Uploads
+) -> None:
     """Store each further part as the content of the next AttachmentPUT command."""
     for put in (command for command in commands if isinstance(command, PutAttachment)):
         put.check()
         try:
             if not await parts.next():
                 raise BodyBroken("the body has no part for it")
-            put.take(await uploads.take(parts.pieces()))
+            upload = await uploads.take(parts.pieces())
         except BodyBroken as error:
             raise BodyBroken(f"attachment '{put.name}' of document '{put.id}' did not arrive: {error}") from None
+        refuse_drained_stream(request, put.name, put.content_type, upload.content.size_bytes)
+        put.take(upload)
     if await parts.next():
         raise BadRequest("the body has more parts than its AttachmentPUT commands need")
     await uploads.store()
