@@ -27,6 +27,6 @@ def test_a_run_moves_its_own_line_on(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_every_kind_of_run_has_its_seed() -> None:
     """The kinds that `ci/soak` offers and the lines of the file are the same."""
-    offered = set(re.findall(r"^#   ci/soak (\w+)", (ROOT / "ci" / "soak").read_text(), re.MULTILINE))
-    kept = set(re.findall(r"^(\w+) \d+$", soak_seeds.PATH.read_text(), re.MULTILINE))
+    offered = set(re.findall(r"^#   ci/soak ([\w-]+)", (ROOT / "ci" / "soak").read_text(), re.MULTILINE))
+    kept = set(re.findall(r"^([\w-]+) \d+$", soak_seeds.PATH.read_text(), re.MULTILINE))
     assert offered == kept | WITHOUT_SEEDS
