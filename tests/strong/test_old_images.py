@@ -106,6 +106,25 @@ def test_clients_fence_an_image_on_another_machine(own_cluster):
         wait_until(reads_the_agreed_version, ignore=(PynoriError,))
 
 
+def test_an_image_from_before_the_second_copy_waits_at_a_new_path(own_cluster):
+    first, *others = own_cluster.nodes
+    database = own_cluster.create()
+    database.store({"things/1": {"version": 1}})
+    image = take_image(first)
+    wait_until(lambda: database.server.ask("PUT", "/admin/databases/node", name=database.name), ignore=(Refused,))
+    wait_until(lambda: len(database.server.ask("GET", "/topology", name=database.name)["Nodes"]) == 2)
+    wait_until(lambda: database.store({"things/1": {"version": 2}}) or True, ignore=(Refused,))
+    for node in own_cluster.nodes:
+        node.kill()
+    first.directory = image
+    first.start()
+    with pytest.raises(Refused, match="may have other copies by now"):
+        database.store({"things/2": {}})
+    for node in others:
+        node.start()
+    assert served_version(database) == 2
+
+
 def test_the_etag_of_a_topology_grows_with_each_conversion(cluster):
     database = cluster.create(0, 3)
     etags = [database.server.ask("GET", "/topology", name=database.name)["Etag"]]

@@ -30,6 +30,7 @@ from pynori.cluster.recovery.folder_marks import FolderMark, Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.only_copies import OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.letters import to_lower
@@ -75,6 +76,7 @@ class StateRecovery:
         self._named_voters: set[int] = set()  # by the peers, since old files may lack some
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
+        self.only_copies = OnlyCopies(node)
         self.only_voter = OnlyVoterCheck(node, folder)
         self.copy_hold = CopyHold(folder)
         self.absences = Absences(node)
@@ -123,6 +125,8 @@ class StateRecovery:
         else:
             driver.guard.begin_for_old_files()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
+        if driver.guard.active_cause is Cause.OLD_FILES:
+            self.only_copies.hold()
 
     def _has_tasks(self) -> bool:
         """Return whether the state has anything that would reach beyond the cluster by itself."""
@@ -135,7 +139,8 @@ class StateRecovery:
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""
-        return self.only_voter.refusal or self.conversions.refusal(to_lower(name))
+        key = to_lower(name)
+        return self.only_voter.refusal or self.conversions.refusal(key) or self.only_copies.refusal(key)
 
     @property
     def is_older_than_cluster(self) -> bool:
@@ -256,6 +261,7 @@ class StateRecovery:
         was_waiting = self.only_voter.accept_files()
         was_waiting |= self._node.driver.resume_voting()
         self._was_resumed = True
+        self.only_copies.release()
         return was_waiting
 
     def problems(self) -> list[Problem]:

@@ -179,6 +179,7 @@ class ClusterState(Replica):
 
     async def close(self) -> None:
         await self.recovery.absences.close()
+        await self.recovery.only_copies.close()
         await self._tasks.finish()
         self.gossip.end()
         await self.driver.close()

@@ -53,6 +53,7 @@ class Instances:
         )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
         state.recovery.only_voter.on_change = self._follow_all_records
+        state.recovery.only_copies.on_release = self._follow_all_records
         state.recovery.incarnations.on_superseded = self._follow_all_records
 
     # ------------------------------------------------------------ what the cluster has decided
