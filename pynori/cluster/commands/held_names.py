@@ -11,6 +11,7 @@ its database is held by a reservation instead, which a majority can end (`strong
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import wraps
 from typing import Any, Final
 
 from pynori.cluster.commands.view import Fields, View
@@ -80,6 +81,7 @@ def refuse_held(view: View, name: str) -> None:
 def if_free(create: Callable[[View, Fields, int], Any]) -> Callable[[View, Fields, int], Any]:
     """Return a command that creates a database, whose record is in the field `record`, only if its name is free."""
 
+    @wraps(create)
     def create_if_free(view: View, fields: Fields, index: int) -> Any:
         name = fields["record"]["DatabaseName"]
         if not is_in_use(view, name):
