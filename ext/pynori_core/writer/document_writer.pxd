@@ -1,6 +1,6 @@
 """Python's side of the merger: batches go in with futures, and one wake-up per commit resolves them on the loop.
 
-A Dispatcher serves all databases of one event loop: its sink has one descriptor that the loop watches, so that
+`Completions` serves all databases of one event loop: its sink has one descriptor that the loop watches, so that
 opening a database costs the loop nothing.
 """
 
@@ -11,13 +11,20 @@ from pynori_core.documents cimport Batch, DocumentStore
 
 
 @cython.final
-cdef class Dispatcher:
+cdef class Completions:
     cdef Sink sink
     cdef object loop_reference         # weak
     cdef object make_exception         # engine exception to what futures get
     cdef int users                     # databases
-    cdef tuple listeners               # called after each wake-up
-    cdef int finish(self, UserTxn* user) except -1
+    cdef set woken                     # the dispatchers whose listeners are due; any thread adds to it
+    cdef int report(self, str message, object error) except -1
+    cdef int finish(self, UserTxn* user, object future) except -1
+
+
+@cython.final
+cdef class Dispatcher:
+    cdef Completions completions
+    cdef tuple listeners
 
 
 @cython.final
@@ -34,6 +41,6 @@ cdef class DocumentWriter:
     cdef Merger* enter(self) except NULL
     cdef UserTxn* hand_over(self, Merger* merger, Batch batch, bint skips_validation) except NULL
     cdef object execute_for(self, Batch batch, UserAnswer answer, uint64_t timestamp)
-    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
+    cdef int submit_for(self, Batch batch, object future, Dispatcher dispatcher, UserAnswer answer,
                         bint skips_validation, uint64_t timestamp, uint64_t sequence=*,
                         uint64_t etag_floor=*, uint64_t ticket=*, uint64_t parent_id=*) except -1

@@ -103,80 +103,53 @@ cdef object user_exception(const UserTxn* user):
 
 # ---- the event loop's side
 
-# Event loop -> its Dispatcher, as long as it has open databases.
-DISPATCHERS = WeakKeyDictionary()
+# Event loop -> its Completions, as long as it has open databases.
+COMPLETIONS = WeakKeyDictionary()
 
 
 @cython.final
-cdef class Dispatcher:
+cdef class Completions:
     """Resolves, on one event loop, the futures of all databases that were opened there."""
 
     def __cinit__(self):
         self.sink.wake.reader = -1
-        self.listeners = ()
+        self.woken = set()
 
     def __dealloc__(self):
         if self.sink.wake.reader >= 0:
             sink_close(&self.sink)
 
-    @staticmethod
-    def acquire(loop, make_exception):
-        """The loop's dispatcher, made if need be; one call of `release` for each.
-
-        make_exception: turns an exception of the engine into what a future gets; the first caller's counts.
-        """
-        cdef Dispatcher dispatcher = DISPATCHERS.get(loop)
-        if dispatcher is None:
-            dispatcher = Dispatcher.__new__(Dispatcher)
-            sink_open(&dispatcher.sink)
-            dispatcher.loop_reference = ref(loop)
-            dispatcher.make_exception = make_exception
-            loop.add_reader(dispatcher.sink.wake.reader, dispatcher.drain)
-            DISPATCHERS[loop] = dispatcher
-        dispatcher.users += 1
-        return dispatcher
-
-    def release(self):
-        """A database of this loop was closed, and all its futures are resolved."""
-        self.users -= 1
-        loop = self.loop_reference()
-        if self.users == 0 and loop is not None:
-            DISPATCHERS.pop(loop, None)
-            if not loop.is_closed():
-                loop.remove_reader(self.sink.wake.reader)
-
-    def listen(self, listener):
-        """Call `listener()` on the loop after each wake-up from now on: something was committed, or refused."""
-        self.listeners = (*self.listeners, listener)
-
-    def unlisten(self, listener):
-        self.listeners = tuple(each for each in self.listeners if each != listener)
-
-    def wake(self):
-        """From any thread: something was committed that no future of this loop waited for. The listeners hear of it."""
-        wake_up(self.sink.wake)
-
     def drain(self):
-        """Resolve the futures of everything that is completed, then tell the listeners that there may be more."""
+        """Resolve the futures of everything that is completed, then tell the listeners of those databases."""
         cdef UserTxn* user = sink_take(&self.sink)
         cdef UserTxn* next
         while user != NULL:
             next = user.next
             try:
-                self.finish(user)
+                future, dispatcher = <tuple>user.owner
+                self.woken.add(dispatcher)
+                self.finish(user, future)
             except Exception as error:
-                # One of them could not take its answer: the others still get theirs.
-                self.loop_reference().call_exception_handler(
-                    {"message": "the result of a write could not be delivered", "exception": error})
+                self.report("the result of a write could not be delivered", error)
             finally:
                 Py_DECREF(<object>user.owner)
                 user_destroy(user)
             user = next
-        for listener in self.listeners:
-            listener()
+        # A thread that adds one meanwhile wakes the loop again.
+        woken = [self.woken.pop() for _ in range(len(self.woken))]
+        for dispatcher in woken:
+            for listener in (<Dispatcher>dispatcher).listeners:
+                try:
+                    listener()
+                except Exception as error:
+                    self.report("a listener to commits has failed", error)
 
-    cdef int finish(self, UserTxn* user) except -1:
-        future = <object>user.owner
+    cdef int report(self, str message, object error) except -1:
+        """Hand an error to the loop, so that the other futures and listeners are still served."""
+        self.loop_reference().call_exception_handler({"message": message, "exception": error})
+        return 0
+
+    cdef int finish(self, UserTxn* user, object future) except -1:
         if future.done():
             return 0  # cancelled by its owner; what was committed stays
         if user.failure.code != OK:
@@ -188,6 +161,58 @@ cdef class Dispatcher:
         cdef list results = command_results(&user.results)
         future.set_result(results[0] if user.answer == ANSWER_SINGLE else results)
         return 0
+
+
+@cython.final
+cdef class Dispatcher:
+    """Brings the results and the commits of one database to its event loop."""
+
+    @staticmethod
+    def acquire(loop, make_exception):
+        """Return a new dispatcher, which needs one call of `release`.
+
+        make_exception: turns an exception of the engine into what a future gets; that of a loop's first caller counts.
+        """
+        cdef Completions completions = COMPLETIONS.get(loop)
+        cdef Dispatcher dispatcher = Dispatcher.__new__(Dispatcher)
+        if completions is None:
+            completions = Completions.__new__(Completions)
+            sink_open(&completions.sink)
+            completions.loop_reference = ref(loop)
+            completions.make_exception = make_exception
+            loop.add_reader(completions.sink.wake.reader, completions.drain)
+            COMPLETIONS[loop] = completions
+        completions.users += 1
+        dispatcher.completions = completions
+        dispatcher.listeners = ()
+        return dispatcher
+
+    def release(self):
+        """Take note that the database was closed, and all its futures are resolved."""
+        cdef Completions completions = self.completions
+        completions.users -= 1
+        loop = completions.loop_reference()
+        if completions.users == 0 and loop is not None:
+            COMPLETIONS.pop(loop, None)
+            if not loop.is_closed():
+                loop.remove_reader(completions.sink.wake.reader)
+
+    def listen(self, listener):
+        """Call `listener()` on the loop whenever this database has committed or refused something."""
+        self.listeners = (*self.listeners, listener)
+
+    def unlisten(self, listener):
+        self.listeners = tuple(each for each in self.listeners if each != listener)
+
+    def wake(self):
+        """From any thread: something was committed that no future of this loop waited for. The listeners hear of it."""
+        self.completions.woken.add(self)
+        wake_up(self.completions.sink.wake)
+
+    def drain(self):
+        """Resolve the futures of everything that is completed now, and tell the listeners."""
+        self.completions.woken.add(self)
+        self.completions.drain()
 
 
 # ---- the writer
@@ -337,10 +362,11 @@ cdef class DocumentWriter:
             raise ValueError("an agreed commit needs a gate, a number and a command")
         self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0, sequence, etag_floor, 0, parent_id)
 
-    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
+    cdef int submit_for(self, Batch batch, object future, Dispatcher dispatcher, UserAnswer answer,
                         bint skips_validation, uint64_t timestamp, uint64_t sequence=0,
                         uint64_t etag_floor=0, uint64_t ticket=0, uint64_t parent_id=0) except -1:
         """Queue a batch for a future."""
+        cdef tuple owner = (future, dispatcher)
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
         cdef int code
@@ -352,7 +378,7 @@ cdef class DocumentWriter:
             user.etag_floor = etag_floor
             user.ticket = ticket
             user.parent_id = parent_id
-            user.sink = &dispatcher.sink
+            user.sink = &dispatcher.completions.sink
             user.owner = <void*>owner
             Py_INCREF(owner)
             code = merger_submit(merger, user)

@@ -35,7 +35,7 @@ cdef struct UserTxn:                   # one user transaction, from hand-over to
     uint64_t queued_ns                 # monotonic
     UserAnswer answer
     Sink* sink                         # NULL: a thread waits
-    void* owner                        # the sink's side: the future, a reference that the sink gives back
+    void* owner                        # a reference to the future and its Dispatcher, which the sink gives back
     Waiter* waiter                     # the thread's side
 
 cdef UserTxn* user_create(uint8_t* commands, size_t size, uint32_t count) noexcept nogil   # takes over `commands`

@@ -55,7 +55,7 @@ async def changes(request: Request) -> Response:
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_ms / 1_000):
-                    while database.last_etag == etag:  # commits of other databases wake it too
+                    while database.last_etag == etag:
                         committed.clear()
                         await committed.wait()
         finally:

@@ -393,7 +393,7 @@ def _failed(future: asyncio.Future[Any], error: BaseException) -> Callable[[], N
 
 
 class Dispatcher:
-    """In place of the engine's Dispatcher: tells the loop of a node what was written."""
+    """In place of the engine's Dispatcher: tells the loop of a node what one database has written."""
 
     def __init__(self, make_exception: Callable[[EngineError], BaseException]) -> None:
         self.make_exception = make_exception
@@ -402,11 +402,7 @@ class Dispatcher:
 
     @staticmethod
     def acquire(loop: NodeLoop, make_exception: Callable[[EngineError], BaseException]) -> Dispatcher:
-        dispatcher = getattr(loop, "dispatcher", None)
-        if dispatcher is None:
-            dispatcher = loop.dispatcher = Dispatcher(make_exception)
-        assert isinstance(dispatcher, Dispatcher)
-        return dispatcher
+        return Dispatcher(make_exception)
 
     def release(self) -> None:
         pass
