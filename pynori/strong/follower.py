@@ -26,7 +26,7 @@ from pynori.strong.messages import Entry, Page, Pending, Resolve
 from pynori.strong.sequence import CommitSequence
 
 _UNWRITTEN_MAX: Final = 64  # commits that wait for the writer, beyond which new ones are fetched later
-_GATHER_S: Final = 0.02  # for which a member without readers collects commits, so that they share a sync
+_GATHER_S: Final = 0.05  # for which a member without readers collects commits, so that they share a sync
 _DEMAND_S: Final = 1.0  # for which a read or a lost offer makes it write each commit at once
 _SHARING_CALLERS_MIN: Final = 3  # Fewer concurrent readers never wait for each other.
 _SHARING_WAIT_S: Final = 0.001

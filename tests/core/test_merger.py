@@ -277,6 +277,55 @@ def test_a_cancelled_future_changes_nothing_for_others(writer: DocumentWriter, s
     asyncio.run(run())
 
 
+def test_a_commit_is_told_only_to_the_listeners_of_its_database(writer: DocumentWriter) -> None:
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        told: list[str] = []
+        busy = Dispatcher.acquire(loop, lambda error: error)
+        idle = Dispatcher.acquire(loop, lambda error: error)
+        busy.listen(lambda: told.append("busy"))
+        idle.listen(lambda: told.append("idle"))
+        future = loop.create_future()
+        writer.submit(one("users/1"), future, busy)
+        future.cancel()
+        await until(lambda: told)
+        assert told == ["busy"]
+        await asyncio.to_thread(idle.wake)
+        await until(lambda: len(told) > 1)
+        assert told == ["busy", "idle"]
+        busy.release()
+        idle.release()
+
+    asyncio.run(run())
+
+
+def test_a_gated_writer_serves_the_callers_that_remain_of_a_crowd(writer: DocumentWriter, store: DocumentStore) -> None:
+    """It waits for the callers of its last offer, of which fewer and fewer come back."""
+    gate = writer.open_gate()
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        dispatcher = Dispatcher.acquire(loop, lambda error: error)
+
+        def accept_slowly() -> None:
+            if (offer := gate.take()) is not None:
+                loop.call_later(0.003, gate.accept, offer.position + 1)
+
+        async def client(number: int) -> None:
+            for step in range(number):
+                future = loop.create_future()
+                writer.submit(one(f"users/{number}/{step}"), future, dispatcher)
+                await future
+
+        loop.add_reader(gate.fileno(), accept_slowly)
+        await asyncio.wait_for(asyncio.gather(*map(client, range(17))), 60)
+        loop.remove_reader(gate.fileno())
+        dispatcher.release()
+
+    asyncio.run(run())
+    assert store.counts()[0] == sum(range(17))
+
+
 def test_readers_see_whole_batches_only(writer: DocumentWriter, store: DocumentStore) -> None:
     """Two documents that always change together never show different numbers, and a stream stays on its snapshot."""
     reader = DocumentReader(store)

@@ -17,8 +17,9 @@ from libc.stdlib cimport calloc, free
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONCURRENCY, E_INVALID, E_IO, E_NO_MEMORY, E_UNKNOWN_OUTCOME, OK, Condition, ErrorDetail, Mutex,
     Thread, atomic_add64, atomic_load64, atomic_load_pointer, atomic_store64, compare_swap_pointer, condition_broadcast,
-    condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, mutex_destroy,
-    mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start, wake_up,
+    condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, max64, min64,
+    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_clear, slice_shorten, thread_join, thread_start,
+    wake_up,
 )
 from pynori_core.documents cimport (
     COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
@@ -39,6 +40,7 @@ cdef enum:
     SEALED_BYTES_MIN = 262144
     SEALED_COMMANDS_MIN = 32           # fewer are executed sooner than they are handed to the journal's thread
     CROWD_MIN = 8                      # user transactions a commit, from which the writer lets them gather
+    CALLERS_WAIT_MS_MAX = 5            # for which a gated writer waits for the callers of its last commit
 
 
 cdef struct MergedTxn:                 # a sealed transaction, until the journal's thread reports it
@@ -59,6 +61,9 @@ cdef struct Merger:
     bint thread_joinable
     Thread thread
     bint closing
+    bint awaits_callers                # The thread waits on `work`, although it has the role.
+    uint64_t caller_count              # batches that the last gated commit has served, or left waiting
+    uint64_t callers_due_ns            # until when the next one waits for as many
     uint64_t sealed                    # transactions handed to the journal's thread and not reported yet; atomic
     uint64_t enforces_locks            # whether the locks of a shard count even without a gate; atomic
     # Of the role, without the lock:
@@ -669,7 +674,6 @@ cdef bint thread_wake(Merger* merger) noexcept nogil:
 cdef void* writer_main(void* argument) noexcept nogil:
     """The writer's thread."""
     cdef Merger* merger = <Merger*>argument
-    cdef UserList users
     cdef uint64_t commits
     cdef bint idle = False             # nothing was written since a while
     cdef bint timely                   # something came to write, or was written by its caller
@@ -679,12 +683,7 @@ cdef void* writer_main(void* argument) noexcept nogil:
         if merger.queue.first != NULL and not merger.writing:
             idle = False
             merger.writing = True
-            writer_gather(merger)
-            list_clear(&users)
-            queue_take(merger, &users)
-            mutex_unlock(&merger.lock)
-            merger_run(merger, &users, True)
-            mutex_lock(&merger.lock)
+            writer_run_queue(merger)
             role_return(merger)
         elif merger.closing and merger.queue.first == NULL:
             break
@@ -702,6 +701,47 @@ cdef void* writer_main(void* argument) noexcept nogil:
     condition_broadcast(&merger.settled)
     mutex_unlock(&merger.lock)
     return NULL
+
+
+cdef void writer_run_queue(Merger* merger) noexcept nogil:
+    """Let batches gather, and write them. The lock is held before and after, not between."""
+    cdef UserList users
+    if merger.gate != NULL:
+        writer_await_callers(merger)
+    writer_gather(merger)
+    cdef uint64_t queue_count = merger.queue_count
+    cdef uint64_t began_ns = monotonic_ns()
+    list_clear(&users)
+    queue_take(merger, &users)
+    cdef uint64_t served_count = queue_count - merger.queue_count
+    cdef bint is_offer = merger.gate != NULL and users.first != NULL and not is_agreed(users.first)
+    mutex_unlock(&merger.lock)
+    merger_run(merger, &users, True)
+    mutex_lock(&merger.lock)
+    cdef uint64_t ended_ns = monotonic_ns()
+    merger.caller_count = served_count + merger.queue_count if is_offer else 0
+    merger.callers_due_ns = ended_ns + min64(ended_ns - began_ns, CALLERS_WAIT_MS_MAX * 1000000)
+
+
+cdef void writer_await_callers(Merger* merger) noexcept nogil:
+    """Wait for the many callers of the last offer to come back, but no longer than that offer has taken.
+
+    An offer costs every member a message and syncs. Without this wait, the callers would form two groups that take
+    turns, and each would wait a whole offer for the other. The lock is held before and after, not between.
+    """
+    cdef uint64_t now_ns = monotonic_ns()
+    merger.awaits_callers = True
+    while lacks_callers(merger) and now_ns + 1000000 <= merger.callers_due_ns:
+        condition_wait_ms(&merger.work, &merger.lock, (merger.callers_due_ns - now_ns) // 1000000)
+        now_ns = monotonic_ns()
+    merger.awaits_callers = False
+
+
+cdef bint lacks_callers(const Merger* merger) noexcept nogil:
+    """Whether the queue is worth a wait for more batches. The lock is held."""
+    if merger.closing or merger.queue.bytes >= SEALED_BYTES_MIN:
+        return False
+    return merger.caller_count >= CROWD_MIN and merger.queue_count < merger.caller_count
 
 
 cdef void writer_gather(Merger* merger) noexcept nogil:
@@ -755,6 +795,10 @@ cdef int queue_add(Merger* merger, UserTxn* user) noexcept nogil:
         return E_NO_MEMORY
     list_add(&merger.queue, user)
     merger.queue_count += 1
+    if is_agreed(user) or user.ticket:  # Readers may wait for the former, and the latter shares no offer.
+        merger.caller_count = 0
+    if merger.awaits_callers and not lacks_callers(merger):
+        condition_broadcast(&merger.work)
     merger.counters.queue_count_max = max64(merger.counters.queue_count_max, merger.queue_count)
     atomic_add64(&merger.counters.transactions, 1)
     return OK
