@@ -328,6 +328,11 @@ class Host:
         leader = self._node.hint(shard).leader
         return leader if self._node.is_up(leader) else 0
 
+    def leads(self, shard: int) -> bool:
+        """Return whether this node takes itself for the leader of a shard."""
+        group = self._node.groups.get(shard)
+        return group is not None and group.is_leader
+
     def voters_of(self, shard: int) -> frozenset[int]:
         """Return the voters of a shard as of `applied_index`. Without a replica here, there are none."""
         return self._control.replicas.membership(shard).voters

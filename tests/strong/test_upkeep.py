@@ -7,7 +7,7 @@ import pytest
 
 from pynori import limits
 from pynori.cli.database import _remaining_problems
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, OutcomeNotKnown
 from pynori.server import health
 from pynori.server.databases import polls
 from pynori.server.parts.strong import mode
@@ -54,19 +54,23 @@ def test_verify_advises_a_repair_that_a_strong_database_accepts(db):
     assert f"pynori database repair {db.name} NODE" in advice and "--repair" not in advice
 
 
-def test_few_cancelled_writes_stay_noted_and_none_is_committed_after_a_conversion(tmp_path, monkeypatch):
-    monkeypatch.setattr(mode, "CANCELLED_WRITES_MAX", 2)
-
-    async def cancelled_write():
-        raise asyncio.CancelledError
+def test_few_abandoned_writes_stay_noted_and_none_is_committed_after_a_conversion(tmp_path, monkeypatch):
+    monkeypatch.setattr(mode, "ABANDONED_WRITES_MAX", 2)
 
     async def steps(cluster):
         node, _ = await cluster.of(2)
         await create(node, "AB", Settings=STRONG)
         opened = await opened_on(node)
         for number in range(5):
-            with pytest.raises(asyncio.CancelledError):
-                await opened.mode.run_as_strong(name_of(number), cancelled_write)
+            if opened.mode.has_many_abandoned_writes:
+                await opened.mode.void_oldest_abandoned()
+            abandoned = asyncio.get_running_loop().create_future()
+            opened.mode.note_strong_write(name_of(number), abandoned)
+            if number % 2:
+                abandoned.cancel()
+            else:
+                abandoned.set_exception(OutcomeNotKnown("its deadline has passed"))
+            await asyncio.wait([abandoned])
         assert len(opened.mode._strong_writes) == 2
         await asyncio.to_thread(convert, through(node), "Eventual")
         for number in range(5):

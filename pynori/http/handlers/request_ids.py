@@ -37,7 +37,9 @@ from pynori.http.handlers.save_waits import Waits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.server.parts.sharding.instance import DatabaseShard
+from pynori.server.parts.strong.mode import Mode
 from pynori.sharding.instance import ShardInstance
 from pynori.sharding.strong.kept_results import complete_receipt
 
@@ -122,13 +124,27 @@ class _Once(msgspec.Struct):
             return attempt()
         return _remembered(request.open_database().shard, (id.name, digest), attempt)
 
-    async def _apply_as_strong(self, attempt: Callable[[], Reply]) -> Answer:
+    def _apply_as_strong(self, attempt: Callable[[], Reply]) -> Reply:
         """The id is checked in the same step of the loop in which the write is noted, so no switch comes between."""
         mode = self.request.open_database().mode
-        if self.request.listener.converted and mode.is_switching:
-            await mode.wait_for_switch()
+        if mode.has_many_abandoned_writes:
+            return self._apply_after_voiding(mode, attempt)
+        return self._check_and_note(mode, attempt)
+
+    async def _apply_after_voiding(self, mode: Mode, attempt: Callable[[], Reply]) -> Answer:
+        if mode.has_many_abandoned_writes:
+            await mode.void_oldest_abandoned()
+        await mode.wait_for_switch()
+        return await settle(self._check_and_note(mode, attempt))
+
+    def _check_and_note(self, mode: Mode, attempt: Callable[[], Reply]) -> Deferred:
         self._check_instance()
-        return await mode.run_as_strong(self.id.name, lambda: settle(attempt()))
+        reply = attempt()
+        if type(reply) is not Deferred or reply.recover is not None:  # It may give the writer a batch later.
+            writing = asyncio.ensure_future(_settle_for(self.request.database_name, reply))
+            reply = Deferred(writing, lambda response: response)
+        mode.note_strong_write(self.id.name, reply.future)
+        return reply
 
     def _check_instance(self) -> None:
         id = self.id
@@ -182,6 +198,11 @@ class _Once(msgspec.Struct):
             return response
         response.fields += ticket
         return response
+
+
+async def _settle_for(database_name: str, reply: Reply) -> Answer:
+    work_for(database_name)
+    return await settle(reply)
 
 
 def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Reply:

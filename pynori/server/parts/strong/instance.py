@@ -166,7 +166,11 @@ class StrongInstance(Part, MemberHost):
     def leader_tag(self) -> str:
         """The node that leads the Raft group as far as this one knows, or "". It may be a witness."""
         host = self._node.host
-        return "" if host is None else topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
+        if host is None:
+            return ""
+        if host.leads(self.sequence.group_number):
+            return self._state.node_tag
+        return topology.tag_of(self._state.topology, host.leader_of(self.sequence.group_number))
 
     def is_held_back(self, tag: str) -> bool:
         """Return whether a node is kept from leading, because it has failed lately or is unfit."""

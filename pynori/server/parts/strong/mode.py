@@ -12,7 +12,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Any, Final
 
 from pynori import limits
 from pynori.cluster.model import strong
@@ -22,7 +22,7 @@ from pynori.documents import receipts
 from pynori.documents.database import Database, barrier_batch
 from pynori.documents.fence import Holding
 from pynori.documents.output_routes import OutputRoute
-from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError, Unavailable
+from pynori.errors import DatabaseClosed, InvalidArgument, OutcomeNotKnown, PynoriError, Unavailable
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
@@ -32,9 +32,7 @@ from pynori.server.parts.strong.marks import SEAL, position_batch, shortfall_of
 from pynori.strong.member import EPOCH_POSITION
 
 _RETRY_S: Final = 0.5
-CANCELLED_WRITES_MAX: Final = 1_024  # that stay noted. Voiding one costs a commit, and its client may still repeat it.
-
-Result = TypeVar("Result")
+ABANDONED_WRITES_MAX: Final = 1_024  # that stay noted. Voiding one costs a commit, and its client may still repeat it.
 
 
 class Mode(Part):
@@ -59,7 +57,7 @@ class Mode(Part):
         self._seal = database.position(SEAL)
         self._paused_for = 0  # the id of the conversion to eventual consistency for which writes wait
         self._strong_writes: dict[object, bytes] = {}  # the receipt names of those that are on their way
-        self._cancelled_writes: deque[object] = deque()  # keys of `_strong_writes`, the oldest first
+        self._abandoned_writes: deque[object] = deque()  # keys of `_strong_writes`, the oldest first
         self._failure = ""
         self._is_working = False
         self._is_closing = False
@@ -173,40 +171,35 @@ class Mode(Part):
         self._set_fence()
         await self._admission.submit_past_fence(barrier_batch())
 
-    async def run_as_strong(self, receipt_name: bytes, write: Callable[[], Awaitable[Result]]) -> Result:
-        """Run a write that only the sequence may commit. If that ends first, the writer finds its receipt void.
+    def note_strong_write(self, receipt_name: bytes, write: asyncio.Future[Any]) -> None:
+        """Note a write that only the sequence may commit. If that ends first, the writer finds its receipt void.
 
-        A write that is cancelled stays noted, since its batch may still wait somewhere. When there are many, each
-        new write first voids the oldest.
+        A write that is cancelled, or whose outcome is not known, stays noted, since its batch may still wait somewhere.
         """
-        key = object()
-        self._strong_writes[key] = receipt_name
-        try:
-            if len(self._cancelled_writes) >= CANCELLED_WRITES_MAX:
-                await self._void_oldest_cancelled()
-        except BaseException:
-            self._strong_writes.pop(key, None)
-            raise
-        try:
-            result = await write()
-        except asyncio.CancelledError:
-            self._cancelled_writes.append(key)
-            raise
-        except Exception:
-            self._strong_writes.pop(key, None)
-            raise
-        self._strong_writes.pop(key, None)
-        return result
+        self._strong_writes[write] = receipt_name
+        write.add_done_callback(self._end_strong_write)
 
-    async def _void_oldest_cancelled(self) -> None:
-        key = self._cancelled_writes.popleft()
+    def _end_strong_write(self, write: asyncio.Future[Any]) -> None:
+        name = self._strong_writes.pop(write, None)
+        if name is not None and (write.cancelled() or isinstance(write.exception(), OutcomeNotKnown)):
+            key = object()  # The future's error would keep the whole request in memory.
+            self._strong_writes[key] = name
+            self._abandoned_writes.append(key)
+
+    @property
+    def has_many_abandoned_writes(self) -> bool:
+        """Whether a new strong write has to call `void_oldest_abandoned` first."""
+        return len(self._abandoned_writes) >= ABANDONED_WRITES_MAX
+
+    async def void_oldest_abandoned(self) -> None:
+        key = self._abandoned_writes.popleft()
         if (name := self._strong_writes.get(key)) is None:  # A conversion has voided it.
             return
         try:
             with suppress(InvalidArgument):  # The sequence has committed it, or it has expired.
                 await self._database.submit(receipts.voiding(name))
         except BaseException:
-            self._cancelled_writes.appendleft(key)
+            self._abandoned_writes.appendleft(key)
             raise
         self._strong_writes.pop(key, None)
 
