@@ -38,7 +38,7 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_the_history_is_strictly_serializable_and_no_lock_is_left(name: str) -> None:
     plan, event = PLANS[name]
-    result = run(1, plan)
+    result = run(1, replace(plan, awaited_event=event))
     assert not result.failure
     assert result.counts[event]
     assert result.counts["put transfer committed"]
