@@ -30,6 +30,7 @@ _GATHER_S: Final = 0.05  # for which a member without readers collects commits, 
 _DEMAND_S: Final = 1.0  # for which a read or a lost offer makes it write each commit at once
 _SHARING_CALLERS_MIN: Final = 3  # Fewer concurrent readers never wait for each other.
 _SHARING_WAIT_S: Final = 0.001
+_CROWD_CALLERS_MIN: Final = 8  # So many need longer to come back, and are waited for twice as long.
 _OWN_COMMIT_WAIT_S: Final = 0.1  # after which a reader no longer counts on the writer to finish its own commit
 
 
@@ -118,7 +119,8 @@ class Follower:
         if self._caller_count < _SHARING_CALLERS_MIN or len(self._readers) >= self._caller_count:
             self.catch_up_soon()
         elif self._planned_round is None:
-            self._planned_round = self._loop.call_later(_SHARING_WAIT_S, self.catch_up_soon)
+            wait_s = _SHARING_WAIT_S if self._caller_count < _CROWD_CALLERS_MIN else 2 * _SHARING_WAIT_S
+            self._planned_round = self._loop.call_later(wait_s, self.catch_up_soon)
 
     def catch_up_if_behind(self, last_number: int) -> None:
         if not self._gathered and not self._unwritten and last_number > self.position:

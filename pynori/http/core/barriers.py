@@ -54,8 +54,11 @@ def after_barrier(request: Request, instance: StrongInstance, run: Callable[[], 
 
 def may_read_values(request: Request) -> bool:
     """Return whether a load, a query or a script may read compare-exchange values, which the cluster's state has."""
-    body = request.body if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX else to_lower(request.body)
-    return b"cmpxchg" in body or "cmpxchg" in request.query_text.lower()
+    if "cmpxchg" in request.query_text.lower():
+        return True
+    if not (body := request.body):
+        return False
+    return b"cmpxchg" in (body if len(body) > LOOP_BODY_SIZE_BYTES_MAX else to_lower(body))
 
 
 async def _run_after_cluster(request: Request, instance: StrongInstance, run: Callable[[], Reply]) -> Answer:
