@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache
+from itertools import compress, count
+from operator import ne
 
 from pynori_core.keyvalue import IS_UNFIT
 
@@ -105,10 +107,10 @@ class Host:
         node, earlier = self._node, self._node.placement
         node.placement = placement
         before = zip(earlier.founders, earlier.replicas, strict=True)
-        for shard, place in enumerate(zip(placement.founders, placement.replicas, strict=True)):
-            if place != next(before):
-                self._control.replicas.place(shard)
-                self._control.moves.look(shard)
+        after = zip(placement.founders, placement.replicas, strict=True)
+        for shard in compress(count(), map(ne, before, after)):  # A loop over all shards would take milliseconds.
+            self._control.replicas.place(shard)
+            self._control.moves.look(shard)
         for node_id in sorted(earlier.nodes - placement.nodes - {node.id}):
             self.link_lost(node_id)
         for node_id in sorted(placement.nodes - earlier.nodes - {node.id}):

@@ -19,7 +19,7 @@ from pynori_core.storage import Env
 
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import Record, check_name
+from pynori.cluster.model.records import Record, check_name, is_encrypted
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import ask_node, serve_question
@@ -70,7 +70,7 @@ class DatabaseKeys:
         return []
 
     def _any_is_encrypted(self) -> bool:
-        return any(map(self._state.records.is_encrypted, self._state.records.names()))
+        return any(map(is_encrypted, self._state.tables["records"].values()))
 
     async def put(self, name: str, key: Key, overwrite: bool = False) -> None:
         """Keep a key, and open the database if it has waited for it. Raises: InvalidArgument, AlreadyExists."""
