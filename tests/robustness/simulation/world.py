@@ -8,13 +8,15 @@ equal event for event, which their `digest` shows.
 from __future__ import annotations
 
 import asyncio
+import gc
 import hashlib
 import logging
 import random
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -294,12 +296,22 @@ class _Lines(logging.Handler):
             self._world.result.lines.append(f"{self._world.time.now:10.4f}         {text}")
 
 
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """Finalizers of leases and calls send messages, and the time of a collection depends on the whole process."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
 def run(seed: int, plan: Plan | None = None, is_traced: bool = False, kind: type[World] = World) -> Result:
     """The history of a seed."""
     directory = Path(tempfile.mkdtemp(prefix="pynori-nodes-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
     logger = logging.getLogger("pynori")
     level = logger.level
-    with simulated_engine(), simulated_queries():
+    with _without_collections(), simulated_engine(), simulated_queries():
         world = kind(seed, directory, plan, is_traced)
         lines = _Lines(world)
         logger.addHandler(lines)
