@@ -190,6 +190,7 @@ def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_clust
     for database in (whole, lone):
         convert(database, "Strong")
         database.store({"things/1": {"version": 2}})
+    wait_for_members(lone, 2)  # Until then, the only log is the one that the image replaces.
     last.kill()
     shutil.rmtree(last.directory)
     (tmp_path / "image").rename(last.directory)
