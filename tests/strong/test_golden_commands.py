@@ -43,6 +43,7 @@ def test_the_commands_of_unsharded_databases_still_have_those_effects():
     golden = json.loads(GOLDEN.read_text())
     for entry, changes in zip(golden["entries"], apply_entries(golden, COMMANDS), strict=True):
         entry["changes"].pop("cluster level", None)
+        assert changes.pop("cluster held_names", {}) == {}  # The first deletion stores that no name is held.
         assert changes == entry["changes"], entry["name"]
 
 
