@@ -189,7 +189,7 @@ def resume_voting(url: str, dry_run: bool) -> None:
     that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
     other nodes first: the shards continue with the keys that those have. Exits with 8 if shards may have lost writes.
 
-    A former member whose data directory is empty becomes a new server by this.
+    A former member that was removed, or whose data directory is empty, becomes a new server by this.
     """
     with server_at(url) as client:
         if dry_run:
@@ -200,6 +200,9 @@ def resume_voting(url: str, dry_run: bool) -> None:
             show_dry_run(f"let node {view['NodeTag']} vote", losses)
             return
         outcome = client.call("POST", "/admin/cluster/resume-voting")
+    if outcome.get("IsNewServer"):
+        say("the node is a new server now, and has nothing to do with its former cluster")
+        return
     say("the node votes again" if outcome["WasAbstaining"] else "the node was already voting")
     if "Warning" in outcome:
         end(exit_codes.PARTLY_DONE, outcome["Warning"])

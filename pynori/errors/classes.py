@@ -550,7 +550,7 @@ class ShardFilesLost(Unavailable):
 
 
 class NodeIsPassive(Unavailable):
-    """This node does not belong to a cluster yet."""
+    """This node does not belong to a cluster: it has yet to join one, or was removed."""
 
     wire_name = RAVEN + "Cluster.NodeIsPassiveException"
     code = "node_is_passive"

@@ -374,7 +374,7 @@ class Server:
                 settings.operation_timeout_seconds * 1_000,
                 settings.trust_power_cuts,
             )
-            if settings.node_id is not None and not settings.seed_nodes:
+            if settings.node_id is not None and not settings.seed_nodes and not state.has_left:
                 await state.found()  # settings that name the node ask for a cluster
             server = cls(settings, clock, rand, directory, state, tls, ring, on_demand)
             await server.addresses.refuse_to_be_a_copy(server.url)

@@ -19,6 +19,7 @@ from pynori.cluster.raft.types import Message, MessageKind
 from pynori.errors import (
     DatabaseNotRelevant,
     InvalidArgument,
+    NodeIsPassive,
     NoLeader,
     OperationFailed,
     RequestTimeout,
@@ -321,7 +322,7 @@ def test_a_fresh_node_is_passive_until_its_first_act(tmp_path: Path) -> None:
 
 
 def test_a_removed_node_is_passive_and_can_come_back(tmp_path: Path) -> None:
-    """It leaves all groups, stops to serve, and keeps its files; added again it has its tag again."""
+    """It leaves all groups, stops to serve, and keeps its files. It founds no cluster, and gets its tag again."""
 
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(3)
@@ -340,6 +341,10 @@ def test_a_removed_node_is_passive_and_can_come_back(tmp_path: Path) -> None:
         assert (nodes[2].directory / "Databases" / "alone").exists()
         await nodes[2].stop()
         await nodes[2].start()
+        with pytest.raises(NodeIsPassive, match=r"was removed.*cluster add.*resume-voting"):
+            await nodes[2].server.databases.create({"DatabaseName": "shared"}, 1)
+        with pytest.raises(NodeIsPassive):
+            await nodes[2].server.nodes.add(nodes[1].server.url)
         assert nodes[2].state.is_passive
         assert await nodes[0].server.nodes.add(nodes[2].server.url) == "C"
         await until(lambda: set(roles(nodes[2], "Members")) == {"A", "B", "C"})
@@ -546,7 +551,7 @@ def test_a_node_that_is_removed_while_it_changes_the_nodes_does_not_go_on_alone(
         with pytest.raises(OperationFailed, match="has left the cluster"):
             await change
         assert nodes[2].state.is_passive and nodes[2].state.driver.failure is None
-        await nodes[2].state.found()
+        await nodes[2].state.found_on_purpose()
         assert nodes[2].state.node_tag == "A"
 
     run(tmp_path, steps)

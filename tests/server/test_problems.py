@@ -295,10 +295,10 @@ def test_a_removed_node_has_not_lost_its_state(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(limits, "PEER_RETRY_MS_MAX", 100)
 
     async def steps(cluster: Cluster) -> None:
-        first, _, third = nodes = await cluster.of(3)
+        first, second, third = await cluster.of(3)
         await first.server.nodes.remove("C")
         await until(lambda: third.state.is_passive)
         await asyncio.sleep(0.5)
-        await until(lambda: not any(map(told, nodes)), 10)
+        await until(lambda: not told(first) and not told(second) and list(told(third)) == ["left-cluster"], 10)
 
     run(tmp_path, steps, **QUICK)

@@ -4,8 +4,8 @@
 `certificates`. It tells listeners of each applied change.
 
 A new node is *passive*: it belongs to no cluster. It either founds one with itself as node A, or is invited into
-another. A node that is removed from its cluster becomes passive again. Joining, being removed and recovering from a
-failed write each replace the driver with a new one.
+another. A node that is removed from its cluster becomes passive again, and founds one only when an operator says so.
+Joining, being removed and recovering from a failed write each replace the driver with a new one.
 """
 
 from __future__ import annotations
@@ -340,6 +340,12 @@ class ClusterState(Replica):
         self.was_removed = False
         return int(node["id"])
 
+    async def found_on_purpose(self) -> None:
+        """Found a cluster as `found` does, but also on a node that `has_left`. Only an operator may ask for this."""
+        if self.is_passive:
+            await self._found()
+            self.was_removed = False
+
     def obstacle_to_joining(self) -> str:
         """Return why this node cannot join another cluster, or "" if it can."""
         members = self.driver.membership.members()
@@ -406,7 +412,7 @@ class ClusterState(Replica):
         self._removed_tag = self.node_tag
         self.not_handed_over = [name for name in self.records.names() if self._shares(name)]
         node_id = _new_id(self._rand)
-        node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
+        node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id, "was_member": True}
         await self._become(node, Membership(frozenset((node_id,))), index=1, keeps_copy=True)
 
     def refuse_after_removal(self, unless_tag: str = "") -> None:

@@ -13,11 +13,16 @@ from pynori.cluster.commands import requests
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import Store, Tables
 from pynori.cluster.model import records, topology
-from pynori.errors import DatabaseDoesNotExist, OutcomeNotKnown, RaftConcurrency, RequestTimeout
+from pynori.errors import DatabaseDoesNotExist, NodeIsPassive, OutcomeNotKnown, RaftConcurrency, RequestTimeout
 from pynori.letters import to_lower
 
 FIRST_TAG = "A"
 PASSIVE_TAG = "?"
+HAS_LEFT = "this node was removed from its cluster, and serves nothing"
+HAS_LEFT_ADVICE = (
+    "Use the other nodes, or add this one to a cluster with `pynori cluster add`. To make it a new server, stop all "
+    "programs that still have its address, and run `pynori cluster resume-voting` against it."
+)
 
 
 class Replica:
@@ -44,6 +49,16 @@ class Replica:
         return "identity" not in self.tables["cluster"] and self.driver.membership.members() == {self.driver.node_id}
 
     @property
+    def has_left(self) -> bool:
+        """Whether this node is passive because it was removed from a cluster, in this run or an earlier one."""
+        return "was_member" in self._node and self.is_passive
+
+    def refuse_if_left(self) -> None:
+        """Raise NodeIsPassive if this node `has_left`. Clients then turn to their next address."""
+        if self.has_left:
+            raise NodeIsPassive(f"{HAS_LEFT}. {HAS_LEFT_ADVICE}")
+
+    @property
     def node_tag(self) -> str:
         """The tag of this node, "?" while it is passive."""
         return PASSIVE_TAG if self.is_passive else str(self._node["tag"])
@@ -59,7 +74,14 @@ class Replica:
         return "Passive" if self.is_passive else self.driver.role
 
     async def found(self) -> None:
-        """Found a cluster with this node as its only member, if the node is passive. Otherwise do nothing."""
+        """Found a cluster with this node as its only member, if the node is passive. Otherwise do nothing.
+
+        Raises: NodeIsPassive if the node `has_left`. Its former clients would take the new cluster for their own.
+        """
+        self.refuse_if_left()
+        await self._found()
+
+    async def _found(self) -> None:
         if self.is_passive:
             node_topology = topology.first(FIRST_TAG, self.driver.node_id, self.url)
             fields = {"topology_id": self._node["topology_id"], "topology": node_topology}

@@ -64,6 +64,7 @@ def database(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
     state = request.server.state
+    state.refuse_if_left()  # A client that hears of a missing database would ask no other node, or create it.
     if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
     cluster_id: dict[str, Any] = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
@@ -111,8 +112,8 @@ async def cluster(request: Request) -> Response:
 
 
 async def bootstrap(request: Request) -> Response:
-    """Make a new node a cluster of one, as its first database would."""
-    await request.server.state.found()
+    """Make a new node a cluster of one, as its first database would. A removed node becomes one too."""
+    await request.server.state.found_on_purpose()
     return Response(204)
 
 
@@ -186,6 +187,9 @@ async def resume_voting(request: Request) -> Response:
     was_abstaining = server.strong.host is not None and server.strong.host.is_guarded_after_reboot
     was_abstaining |= server.state.recovery.resume_voting()  # before the shards, which need a cluster with a leader
     was_abstaining |= server.claim.forget_membership()
+    if server.state.has_left:
+        await server.state.found_on_purpose()
+        return json_response({"WasAbstaining": True, "IsNewServer": True})
     warning = ""
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())

@@ -204,7 +204,7 @@ class KvService(Service):
     # ------------------------------------------------------------ life
 
     async def open(self) -> None:
-        if self._seeds.is_settled:
+        if self._seeds.is_settled and not self._state.has_left:
             await self._state.found()
         if (directory := self._around.directory) is not None:
             if self._is_behind and self._state.driver.guard.cause is Cause.OLD_FILES:
@@ -284,7 +284,7 @@ class KvService(Service):
             return _HAS_LEFT
         if state.driver.node_id in self.table.nodes:
             return ""
-        if state.was_removed:
+        if state.was_removed or state.has_left:
             return "this node was removed from its cluster"
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"
@@ -399,7 +399,10 @@ class KvService(Service):
     def problems(self) -> list[Problem]:
         problems = [problem for problem in (self._failure, self._refusal) if problem is not None]
         if self._obstacle() == _HAS_LEFT:
-            advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
+            advice = (
+                "Add it to a cluster. To use it by itself, move its folder Shards away, restart it, and run: "
+                "pynori cluster resume-voting"
+            )
             problems.append(Problem("shards-left", _HAS_LEFT, advice))
         if self._claim.holds:
             text = f"this node serves no keys: {CLAIMED}"

@@ -21,6 +21,7 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import topology
 from pynori.cluster.recovery.claims import CLAIM_ADVICE, Claim
 from pynori.cluster.state import ClusterState
+from pynori.cluster.state.replica import HAS_LEFT, HAS_LEFT_ADVICE
 from pynori.errors import Forbidden, PynoriError, lacks_space
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
@@ -105,6 +106,8 @@ class ClusterService(Service):
             )
             advice = "Export the documents that you need from its files before you empty it."
             problems.append(Problem("removed", text, advice))
+        if self._state.has_left:
+            problems.append(Problem("left-cluster", HAS_LEFT, HAS_LEFT_ADVICE, severity=Severity.HINT))
         if self.is_drained:
             advice = f"When its maintenance is over, run: {format_command('cluster undrain', self._state.node_tag)}"
             problems.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))

@@ -176,7 +176,7 @@ class Seeds(Service):
             state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
         )
         response.shards_in_doubt = self._shards_in_doubt()
-        if state.was_removed:  # its cluster is elsewhere
+        if state.was_removed or state.has_left:  # its cluster is elsewhere
             response.leader = ""
         if isinstance(url, str):
             try:

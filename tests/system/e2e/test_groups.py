@@ -12,6 +12,8 @@ from typing import Any
 import pytest
 from ravendb import DocumentStore
 
+import pynori
+from pynori.errors import NodesNotReachable
 from tests.servers import ROOT, RestartableServer, stop_all
 from tests.waiting import wait_until
 
@@ -103,3 +105,29 @@ def test_a_database_outlives_its_nodes(nodes: list[RestartableServer]) -> None:
     wait_until(lambda: first.ask("GET", "/cluster/topology")["CurrentState"] == "Passive", ignore=(OSError,))
     assert first.ask("GET", "/databases?namesOnly=true")["Databases"] == [] and group(third, "db") == "BC//"
     assert (first.directory / "Databases" / "db").exists()
+
+
+def test_a_program_with_the_address_of_a_removed_node_founds_no_second_cluster(nodes: list[RestartableServer]) -> None:
+    """The node sends it on to its next address, also after a restart, until an operator makes it a new server."""
+    first, second, third = nodes
+    for joining in (second, third):
+        first.ask("PUT", f"/admin/cluster/node?url={joining.url}")
+    wait_until(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,))
+    with pynori.open(f"{first.url}/db", topology_cache=False) as db:
+        db.put("x/1", {"v": "old"})
+    assert command(second.url, "cluster", "remove", "A").returncode == 0
+    wait_until(lambda: first.ask("GET", "/health")["status"] == "passive", ignore=(OSError,))
+    for name in ("db", "created"):
+        with pytest.raises(NodesNotReachable, match=r"was removed from its cluster.*resume-voting"):
+            pynori.open(f"{first.url}/{name}", topology_cache=False)
+        assert "was removed from its cluster" in command(first.url, "database", "create", name).stderr
+        with pynori.open(f"{first.url},{second.url}/{name}", topology_cache=False) as db:
+            db.put("x/1", {"v": "new"})
+        assert third.ask("GET", f"/databases/{name}/docs?id=x/1")["Results"][0]["v"] == "new"
+        first.kill()
+        first.start()
+    assert "was removed from its cluster" in str(first.ask("GET", "/health")["hints"])
+
+    assert "is a new server now" in command(first.url, "cluster", "resume-voting").stderr
+    with pynori.open(f"{first.url}/created", topology_cache=False) as db:
+        assert db.get("x/1") is None
