@@ -68,3 +68,18 @@ def test_a_split_in_the_middle_patches_each_document_once(db):
     db.reshard("split", shard=0)  # which has the operation
     assert db.finish(started)["Total"] == 300
     assert list(counts(db).values()) == [1] * 300
+
+
+def test_every_node_finds_an_operation_whose_node_has_lost_its_last_shard(cluster):
+    db = cluster.create(1)
+    db.store({"things/1": {"Count": 0}})
+    started = start(db, "PATCH", "from Things update { this.Count++ }")
+    result = db.finish(started)
+    old_folder = cluster.nodes[0].directory / "Databases" / f"{db.name}$0"
+    assert old_folder.exists()
+
+    db.reshard("split", shard=0)
+    wait_until(lambda: not old_folder.exists())
+    assert not list(old_folder.parent.glob(f"{db.name}$*"))
+
+    assert [state_of(db.through(node), started)["Result"] for node in cluster.nodes] == [result] * len(cluster.nodes)

@@ -17,6 +17,7 @@ import msgspec
 from pynori_core.documents import id_bucket
 from pynori_core.http import id_in_batch, id_in_query
 
+from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
@@ -49,6 +50,7 @@ BEHAVIOR: Final = "shardedbatchbehavior"
 SINGLE_BUCKET: Final = "TransactionalSingleBucketOnly"
 BEHAVIORS: Final = ("Default", SINGLE_BUCKET, "NonTransactionalMultiBucket")
 OPERATION_CALL: Final = "operation"
+_NODE_OPERATION_CALL: Final = "operation of node"  # The node needs no instance of the database any more.
 
 
 def shard_for_write(orchestrator: Orchestrator, id: str) -> Shard:
@@ -200,7 +202,7 @@ def hilo(orchestrator: Orchestrator) -> Reply:
 
 
 async def operation(orchestrator: Orchestrator) -> Answer:
-    """Read or cancel an operation on the node that runs it. That may be any node with an instance of any group."""
+    """Read or cancel an operation on the node that runs it. That may be one whose shard has since been replaced."""
     request = orchestrator.request
     id = operations.operation_id(request)
     kills = request.method == "POST"
@@ -208,22 +210,20 @@ async def operation(orchestrator: Orchestrator) -> Answer:
         operations.own_id(request, here)
         return _operation_response(serve_operation_of(here, id, kills))
     network = orchestrator.shards.network
-    instances = {
-        node: Instance.of(group, node)
-        for group in reversed(orchestrator.map.groups)
-        for node in group.topology.complete_copies
-        if node != network.node_tag and network.is_reachable(node)
-    }
-    for instance in instances.values():
+    holders = [node for group in reversed(orchestrator.map.groups) for node in group.topology.complete_copies]
+    for node in dict.fromkeys([*holders, *topology.nodes(request.server.state.topology)]):
+        if node == network.node_tag or not network.is_reachable(node):
+            continue
+        instance = Instance(node, request.database_name, "")
         try:
-            owner_and_state = await network.send(instance, OPERATION_CALL, (id, False))
+            owner_and_state = await network.send(instance, _NODE_OPERATION_CALL, (id, False))
         except PynoriError:
             continue
         if owner_and_state is not None:
             if not request.caller.may_follow(request.database_name, owner_and_state[0]):
                 request.refuse(f"operation {id} was not started with this certificate")
             return _operation_response(
-                await network.send(instance, OPERATION_CALL, (id, True)) if kills else owner_and_state
+                await network.send(instance, _NODE_OPERATION_CALL, (id, True)) if kills else owner_and_state
             )
     return await orchestrator.send(orchestrator.any_shard())  # which says that there is none
 
@@ -254,7 +254,11 @@ def register(server: Server) -> None:
     def serve_operation(opened: OpenDatabase, id: int, kills: bool) -> tuple[str | None, bytes] | None:
         return serve_operation_of(server.sharding.operations_with(opened.name, id), id, kills)
 
+    def serve_at_node(name: str, group_id: str, input: object, id: int, kills: bool) -> tuple[str | None, bytes] | None:
+        return serve_operation_of(server.sharding.operations_with(name, id), id, kills)
+
     server.sharding.calls.register(OPERATION_CALL, serve_operation, Needs.OPEN)
+    server.sharding.calls.register_for_node(_NODE_OPERATION_CALL, serve_at_node)
     precedence.register(server.sharding.calls)
     Isolation(server.state, server.rand).register(server.sharding.calls)
 
