@@ -237,7 +237,7 @@ class Discovery:
         record: dict[str, object] = {"DatabaseName": self._name, "Encrypted": key is not None}
         if self._options.consistency == "strong":
             record["Settings"] = {"Replication.Consistency": "Strong"}
-        path = with_query("/admin/databases", name=self._name)
+        path = with_query("/admin/databases", name=self._name, empty="true")
         reply = node.send(Call("PUT", path, msgspec.json.encode(record)), timeout_ms)
         if reply.status >= 400 and reply.status != Conflict.status:  # at a conflict, another program was faster
             raise reply.error()

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 import pynori
 from pynori.cli.main import Verbs
-from pynori.errors import IncompleteResult
+from pynori.errors import IncompleteResult, OperationFailed
 from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
@@ -28,6 +28,8 @@ def test_a_new_database_gets_all_kept_shards(cluster):
     db.reshard("split", shard=1)
     delete(db, hard=False)
     wait_until(lambda: not folder_of(cluster, db, 1).exists())  # no later database may find the replaced shard
+    with pytest.raises(OperationFailed, match="has left the folders of its shards"):
+        pynori.open(f"{db.url}/{db.name}")
 
     db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=db.name)
 

@@ -34,6 +34,7 @@ from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.letters import to_lower
+from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import wire_time
 from pynori.server import health
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
@@ -156,7 +157,10 @@ def _copies_named_in(record: Record) -> int:
 
 
 async def create(request: Request) -> Response:
-    """Create a database from its record; with the `ETag` of an existing record, change `Settings` and `Disabled`."""
+    """Create a database from its record; with the `ETag` of an existing record, change `Settings` and `Disabled`.
+
+    With `empty`, refuse to take over the kept files of an earlier database.
+    """
     record = request.json_object()
     name = request.text("name") or record.get("DatabaseName")
     if not isinstance(name, str) or not name:
@@ -189,6 +193,8 @@ async def create(request: Request) -> Response:
             await refuse_unsharded_folder(state, network, name)
         else:
             holders = await _find_holders(request, record, max(len(Topology.of_record(record).members), copies))
+        if request.flag("empty"):
+            await _refuse_kept_files(request, name, has_kept_shards)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
     else:
@@ -201,6 +207,24 @@ async def create(request: Request) -> Response:
             "NodesAddedTo": addresses(request, created.topology.instances),
         },
         status=201,
+    )
+
+
+async def _refuse_kept_files(request: Request, name: str, has_kept_shards: bool) -> None:
+    """Raise OperationFailed if a new database could take over files, which may be outdated and have no unique rules."""
+    state = request.server.state
+    deleting = state.files.deletions(name).keys()  # These nodes may not have heard yet that their files are to go.
+    holders = set(await find_holders(state, request.server.sharding.network, name)) - deleting
+    nodes = sorted(holders.union(state.files.kept_on(name)))
+    if not nodes and not has_kept_shards:
+        return
+    await state.driver.read_barrier()
+    if state.records.has(name):  # The files are those of another request, which has just created the database.
+        return
+    where = f"its files on node {', '.join(nodes)}" if nodes else "the folders of its shards"
+    raise OperationFailed(
+        f"database '{name}' does not exist, but an earlier one has left {where}, and those may be outdated. "
+        f"Move them out of the folder Databases, or take them over with: {format_command('database create', name)}"
     )
 
 

@@ -13,7 +13,7 @@ import pytest
 from ravendb import DocumentStore
 
 import pynori
-from pynori.errors import NodesNotReachable
+from pynori.errors import NodesNotReachable, OperationFailed
 from tests.servers import ROOT, RestartableServer, stop_all
 from tests.waiting import wait_until
 
@@ -131,3 +131,5 @@ def test_a_program_with_the_address_of_a_removed_node_founds_no_second_cluster(n
     assert "is a new server now" in command(first.url, "cluster", "resume-voting").stderr
     with pynori.open(f"{first.url}/created", topology_cache=False) as db:
         assert db.get("x/1") is None
+    with pytest.raises(OperationFailed, match=r"has left its files on node A.*database create db"):
+        pynori.open(f"{first.url}/db", topology_cache=False)
