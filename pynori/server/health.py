@@ -39,7 +39,8 @@ def ready(server: Server) -> tuple[int, bytes]:
     """Return the status and body of `/readyz`. Unlike `quick`, it also fails for problems that no restart fixes."""
     server.monitor.probes.append(server.clock.monotonic_ms())
     is_ready = all(service.is_ready() for service in server.services) and not server.cluster.is_drained
-    is_ready = is_ready and not server.state.recovery.only_voter.refusal
+    if server.state.recovery.doubt.refusal() and not server.databases.open_databases():
+        is_ready = False
     return live(server) if is_ready else (503, b"UNAVAILABLE")
 
 

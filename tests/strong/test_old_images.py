@@ -106,10 +106,11 @@ def test_clients_fence_an_image_on_another_machine(own_cluster):
         wait_until(reads_the_agreed_version, ignore=(PynoriError,))
 
 
-def test_an_image_from_before_the_second_copy_waits_at_a_new_path(own_cluster):
+def test_an_image_serves_no_only_copy_and_no_shard_until_the_cluster_confirms_it(own_cluster):
     first, *others = own_cluster.nodes
     database = own_cluster.create()
     database.store({"things/1": {"version": 1}})
+    run_command("database", "create", "Sharded", "--shards", "1", "--node", "A", "--url", first.url)
     image = take_image(first)
     wait_until(lambda: database.server.ask("PUT", "/admin/databases/node", name=database.name), ignore=(Refused,))
     wait_until(lambda: len(database.server.ask("GET", "/topology", name=database.name)["Nodes"]) == 2)
@@ -118,11 +119,54 @@ def test_an_image_from_before_the_second_copy_waits_at_a_new_path(own_cluster):
         node.kill()
     first.directory = image
     first.start()
-    with pytest.raises(Refused, match="may have other copies by now"):
+    with pytest.raises(Refused, match="resume-voting"):
         database.store({"things/2": {}})
+    for name in ("Sharded", "Sharded$0", "Unknown"):
+        assert Endpoint(first.url).send("GET", "/topology", name=name).status == 503
+    assert Endpoint(first.url).send("GET", "/databases/Sharded$0/docs", id="things/1").status == 503
     for node in others:
         node.start()
     assert served_version(database) == 2
+
+
+def test_a_single_server_waits_on_a_copy_only_if_it_has_had_peers(tmp_path):
+    first, second = (RestartableServer(tmp_path / name, "--rpc-addr", "127.0.0.1:0").start() for name in "ab")
+
+    def write_statuses():
+        paths = ("/kv/key", "/databases/Shop/docs?id=things/1")
+        return [requests.put(first.url + path, json={}, timeout=60).status_code // 100 for path in paths]
+
+    def start_on(image):
+        first.kill()
+        restore(first, image)
+
+    def check_wait_for_operator():
+        assert write_statuses() == [5, 5]
+        assert "resume-voting" in health_of(first)
+        assert first.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+        wait_until(lambda: write_statuses() == [2, 2])
+
+    try:
+        run_command("database", "create", "Shop", "--url", first.url)
+        assert write_statuses() == [2, 2]
+        start_on(take_image(first))
+        wait_until(lambda: write_statuses() == [2, 2])
+
+        before_join = take_image(first).rename(tmp_path / "before-join")
+        first.ask("PUT", f"/admin/cluster/node?url={second.url}&watcher=true")
+        second.kill()
+        start_on(before_join)
+        check_wait_for_operator()
+
+        second = RestartableServer(tmp_path / "c", "--rpc-addr", "127.0.0.1:0").start()
+        first.ask("PUT", f"/admin/cluster/node?url={second.url}&watcher=true")
+        run_command("cluster", "remove", "B", "--url", first.url)
+        start_on(take_image(first))
+        first.kill()
+        first.start()  # A restart confirms nothing.
+        check_wait_for_operator()
+    finally:
+        stop_all([first, second])
 
 
 def test_the_etag_of_a_topology_grows_with_each_conversion(cluster):
@@ -262,6 +306,7 @@ def test_the_cluster_does_not_follow_an_image_that_has_elected_itself(member_and
         member_and_watchers.append(first)
     first.directory = image
     first.start()
+    first.ask("POST", "/admin/cluster/resume-voting")
     wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"] == "A")
 
     second.start()
@@ -318,18 +363,6 @@ def test_a_reformation_shows_the_last_strong_commits_and_stops_the_former_only_m
     third.start()
     wait_until(lambda: "serves no database" in health_of(first))
     wait_until(lambda: stores_version(third, 4))
-
-
-def test_an_image_without_a_timeline_skips_no_terms_that_would_depose_the_real_leader(member_and_watchers):
-    first, *watchers = member_and_watchers
-    image = take_image(first)
-    promote_watchers(first, *watchers)
-    real_term = first.ask("GET", "/cluster/topology")["CurrentTerm"]
-    for node in member_and_watchers:
-        node.kill()
-    restore(first, image)
-    wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"])
-    assert first.ask("GET", "/cluster/topology")["CurrentTerm"] <= real_term
 
 
 def test_a_directory_that_a_move_has_left_behind_does_not_vote(own_cluster):

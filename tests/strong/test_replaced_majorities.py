@@ -16,13 +16,13 @@ from tests.waiting import wait_until
 UNCONFIRMED = "yet to confirm their voters"
 
 
-def check_refusals(database, node):
+def check_refusals(database, node, reason=UNCONFIRMED):
     with ThreadPoolExecutor() as pool:
         calls = [pool.submit(database.load, "things/2"), pool.submit(database.save, put("things/lost", {}))]
     for call in calls:
-        with pytest.raises(Refused, match=UNCONFIRMED):
+        with pytest.raises(Refused, match=reason):
             call.result()
-    assert UNCONFIRMED in health_of(node)
+    wait_until(lambda: UNCONFIRMED in health_of(node))
     assert Endpoint(node.url).send("GET", "/readyz").status == 503
     assert status_of(database)["HasMajority"] is False
 
@@ -44,7 +44,7 @@ def test_a_former_only_voter_does_not_commit_alone_on_the_directory_that_it_has_
 
     first.directory = left_behind
     first.start()
-    check_refusals(database, first)
+    check_refusals(database, first, "may be an old copy")
 
     for node in others:
         node.start()

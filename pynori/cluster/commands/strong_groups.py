@@ -57,7 +57,7 @@ def _begin_in_group(view: View, record: Record, number: int, sources: Sequence[s
 def note_milestone(view: View, index: int) -> None:
     """Add the entry that is being applied to the cluster's timeline, since it changes who may commit."""
     cluster = view.get(*topology.KEY)
-    if view.get("cluster", strong.GROUP_COUNT) is None or len(topology.nodes(cluster)) < 2:
+    if len(topology.nodes(cluster)) < 2:
         return
     milestones = view.get("cluster", timeline.KEY) or []
     milestone = timeline.make_milestone(index, view.term, cluster)

@@ -1,8 +1,8 @@
 """The *timeline* of a cluster: its last changes of who may commit, by which two nodes compare their histories.
 
 A *milestone* is such a change: a new membership of the cluster, or a strong database's new sequence or voters. Only
-a cluster of several nodes that has had a strong database records them. A milestone is a number that holds its raft
-index and a checksum, because an image of an only voter goes on by itself, and uses the same indexes for other entries.
+a cluster of several nodes records them. A milestone is a number that holds its raft index and a checksum, because an
+image of an only voter goes on by itself, and uses the same indexes for other entries.
 """
 
 from __future__ import annotations
@@ -37,6 +37,11 @@ class Timeline(msgspec.Struct, frozen=True):
     def last(self) -> int:
         """The last milestone, or 0."""
         return self.milestones[-1] if self.milestones else 0
+
+    @property
+    def shows_peers(self) -> bool:
+        """Whether a node has joined and left, or more. A re-formation alone makes milestones of one index."""
+        return len({index for index in map(index_of, self.milestones) if index >= self.first_index}) > 1
 
     def lacks(self, milestone: int) -> bool:
         """Return whether a milestone is later than this timeline, or belongs to another. For 0, return False."""

@@ -6,8 +6,7 @@ node has a milestone that it lacks (`model/timeline.py`), its files are therefor
 **Invariant:** no node opens a channel with an only voter that may lead and lacks one of its milestones.
 
 Both ends check that in the hello. An image that learns of its age under the guard is *behind*: it has committed
-nothing, and catches up from a leader. Otherwise it is *outgrown*, for good. Neither serves a database, because any
-of them may have become strong.
+nothing, and catches up from a leader. Otherwise it is *outgrown*, for good. Neither serves anything (`doubt.py`).
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from pynori.runtime.reporting.problems import Problem, Severity
 _OPERATOR: Final = 0  # in place of a raft id: a guard that waits for it ends only by a leader or by `resume-voting`
 _IS_OLD: Final = (
     "this node was started from an old copy of its files, made before the other nodes joined its cluster or while they "
-    "were watchers. That cluster has had strong databases, so the node does not vote, and serves no database"
+    "were watchers. It does not vote, and serves no database and no keys"
 )
 
 
@@ -70,8 +69,13 @@ class OnlyVoterCheck:
 
     @property
     def refusal(self) -> str:
-        """Why this node must serve no database, or ""."""
+        """Why this node must serve nothing, or ""."""
         return _IS_OLD if self._is_outgrown or self._is_behind else ""
+
+    @property
+    def has_had_peers(self) -> bool:
+        """Whether the cluster has had several nodes since it was founded or re-formed."""
+        return self._timeline.shows_peers
 
     @property
     def _is_outgrown(self) -> bool:

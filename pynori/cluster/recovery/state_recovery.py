@@ -4,7 +4,7 @@ At the start, the verdict decides whether the recovery guard of Raft begins (`co
 runs, this module passes the hellos of its peers to that guard, ends it when a running node vouches, and leaves the
 evidence for the next start.
 
-Invariant: the folder is not marked as current while the guard is active. A restart therefore does not lift the guard.
+Invariant: the folder is not marked as current while the guard or the doubt lasts. A restart therefore ends neither.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from pynori.cluster.recovery.absences import Absences, Mark
 from pynori.cluster.recovery.boot_positions import Position, add_position, load_positions
 from pynori.cluster.recovery.conversion_marks import ConversionMarks
 from pynori.cluster.recovery.copy_hold import CopyHold
+from pynori.cluster.recovery.doubt import Doubt
 from pynori.cluster.recovery.file_age import Evidence, FileAge, assess_files, gather_evidence
 from pynori.cluster.recovery.folder_marks import FolderMark, Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
-from pynori.cluster.recovery.only_copies import OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.letters import to_lower
@@ -76,8 +76,9 @@ class StateRecovery:
         self._named_voters: set[int] = set()  # by the peers, since old files may lack some
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
-        self.only_copies = OnlyCopies(node)
         self.only_voter = OnlyVoterCheck(node, folder)
+        self.doubt = Doubt(node, self.only_voter)
+        self.doubt.listen(self._mark_folder_if_confirmed)
         self.copy_hold = CopyHold(folder)
         self.absences = Absences(node)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
@@ -113,6 +114,8 @@ class StateRecovery:
         self.only_voter.load()
         await self.copy_hold.start(self.origin is Origin.COPIED and self._has_tasks(), driver.membership.members())
 
+        if driver.is_alone and self._age is FileAge.OLD and self.only_voter.has_had_peers:
+            self.doubt.begin()
         is_accepted = self._age is FileAge.REBOOTED and self._trusts_power_cuts
         if driver.is_alone or is_accepted or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -124,9 +127,8 @@ class StateRecovery:
             self.record_guard_change()
         else:
             driver.guard.begin_for_old_files()
+            self.doubt.begin()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
-        if driver.guard.active_cause is Cause.OLD_FILES:
-            self.only_copies.hold()
 
     def _has_tasks(self) -> bool:
         """Return whether the state has anything that would reach beyond the cluster by itself."""
@@ -139,8 +141,7 @@ class StateRecovery:
 
     def refusal(self, name: str) -> str:
         """Return why this node must not act on its record of a database, or ""."""
-        key = to_lower(name)
-        return self.only_voter.refusal or self.conversions.refusal(key) or self.only_copies.refusal(key)
+        return self.doubt.refusal(name) or self.conversions.refusal(to_lower(name))
 
     @property
     def is_older_than_cluster(self) -> bool:
@@ -160,6 +161,7 @@ class StateRecovery:
         """Log that the guard has found a rollback or has ended, and record that in the folder's mark."""
         guard = self._node.driver.guard
         if guard.is_active:
+            self.doubt.begin()
             log.warn(
                 "cluster", "this node's files were rolled back to an old copy; it does not vote until it catches up"
             )
@@ -172,12 +174,21 @@ class StateRecovery:
         self._tasks.start("mark of the cluster's state", self.mark_folder())
         self.only_voter.review()
 
+    @property
+    def _is_unconfirmed(self) -> bool:
+        """A guard may end before the entries that it has waited for are applied, so the doubt counts too."""
+        return self._node.driver.guard.is_active or self.doubt.is_pending
+
+    def _mark_folder_if_confirmed(self) -> None:
+        if not self._is_unconfirmed and not self.doubt.refusal():
+            self._tasks.start("mark of the cluster's state", self.mark_folder())
+
     async def mark_folder(self) -> None:
-        """Mark the folder as old while the guard is active, and as current otherwise."""
+        """Mark the folder as old until the node is confirmed, and as current from then on."""
         if self._folder is None:
             return
         async with self._folder_lock:
-            await asyncio.to_thread(write_mark, self._folder, is_old=self._node.driver.guard.is_active)
+            await asyncio.to_thread(write_mark, self._folder, is_old=self._is_unconfirmed)
             # A node that has joined or left a cluster has another raft id, and its log starts again.
             self._high_waters = _HighWaters(self._folder, self._node.driver.node_id)
             self.note_positions()
@@ -185,11 +196,11 @@ class StateRecovery:
     def note_positions(self) -> None:
         """Update the high-water marks. A node that is alone needs none, since it has promised nothing to others.
 
-        While the guard is active, the mark of the last run stays. It may be the only proof of a rollback, if the disk
+        Until the node is confirmed, the mark of the last run stays. It may be the only proof of a rollback, if the disk
         has refused the folder's mark.
         """
         driver = self._node.driver
-        if self._high_waters is not None and not driver.is_alone and not driver.guard.is_active:
+        if self._high_waters is not None and not driver.is_alone and not self._is_unconfirmed:
             self._high_waters.applied_index.note(driver.applied_index)
             self._high_waters.promise_count.note(driver.promise_count)
 
@@ -261,7 +272,7 @@ class StateRecovery:
         was_waiting = self.only_voter.accept_files()
         was_waiting |= self._node.driver.resume_voting()
         self._was_resumed = True
-        self.only_copies.release()
+        was_waiting |= self.doubt.end()
         return was_waiting
 
     def problems(self) -> list[Problem]:
@@ -291,7 +302,7 @@ class StateRecovery:
             if self.incarnations.superseded_count:
                 advice = f"{advice}. But if you still have its latest directory, start it on that instead."
             return [Problem("old-copy", text, advice)]
-        return []
+        return self.doubt.problems()
 
     def _describe_cause(self) -> str:
         if self._node.driver.guard.cause is Cause.REBOOT:

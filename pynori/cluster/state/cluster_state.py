@@ -179,7 +179,7 @@ class ClusterState(Replica):
 
     async def close(self) -> None:
         await self.recovery.absences.close()
-        await self.recovery.only_copies.close()
+        await self.recovery.doubt.close()
         await self._tasks.finish()
         self.gossip.end()
         await self.driver.close()

@@ -52,8 +52,7 @@ class Instances:
             set()
         )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
-        state.recovery.only_voter.on_change = self._follow_all_records
-        state.recovery.only_copies.on_release = self._follow_all_records
+        state.recovery.doubt.listen(self._follow_all_records)
         state.recovery.incarnations.on_superseded = self._follow_all_records
 
     # ------------------------------------------------------------ what the cluster has decided
@@ -103,7 +102,7 @@ class Instances:
     def is_wanted(self, name: str) -> bool:
         """Whether this node is to have an instance of a database and to serve it."""
         state = self._state
-        if state.recovery.only_voter.refusal:
+        if state.recovery.doubt.refusal(name):
             return False
         return state.records.has(name) and state.records.is_here(name) and not state.records.is_disabled(name)
 

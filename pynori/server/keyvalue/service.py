@@ -93,6 +93,7 @@ class KvService(Service):
         self.snapshots = Snapshots(self._around, self.hosting, None if ring is None else ring.master)
         self.schedules = Schedules(self._around, self.snapshots)
         self.table.listeners.add(self._table_changed)
+        state.recovery.doubt.listen(lambda: self._table_changed((), is_general=True))
 
     # ------------------------------------------------------------ for handlers
 
@@ -273,6 +274,8 @@ class KvService(Service):
     def _obstacle(self) -> str:
         """Return why this node must not serve keys, or "" if it may."""
         state = self._state
+        if refusal := state.recovery.doubt.refusal():
+            return refusal
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
         if state.recovery.is_older_than_cluster:
@@ -294,9 +297,8 @@ class KvService(Service):
         """Close the host if it must be reopened, and open it if nothing prevents that."""
         async with self._switching:
             hosting = self._hosting
-            if hosting and (
-                hosting.is_outdated or self._obstacle() == _OLDER_THAN_CLUSTER or await self._should_reopen(hosting)
-            ):
+            is_outgrown = self._state.recovery.is_older_than_cluster
+            if hosting and (hosting.is_outdated or is_outgrown or await self._should_reopen(hosting)):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
                 return

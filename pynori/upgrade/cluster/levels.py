@@ -14,7 +14,7 @@ import msgspec
 
 from pynori.cluster.commands import kept_files, subscriptions
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import strong
+from pynori.cluster.model import strong, timeline
 from pynori.cluster.model.shardable import CORRECTIONS
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.errors import OperationFailed
@@ -91,10 +91,15 @@ def check_newcomer(view: View, change: MembershipChange) -> None:
 
 
 def note_change(view: View, change: MembershipChange) -> None:
-    """Note the level that a membership change needed, once it has been applied."""
+    """Note the level that a membership change needed, once it has been applied.
+
+    Those releases also recorded a milestone only in a cluster that had had a strong database.
+    """
     context = _context_of(change)
     if not context.protocol and context.guard is not None:
         note_level(view, OF_0_3)
+    if not context.protocol and view.get("cluster", strong.GROUP_COUNT) is None:
+        view.changes.pop(("cluster", timeline.KEY), None)
 
 
 def _context_of(change: MembershipChange) -> _Context:

@@ -135,7 +135,7 @@ def test_a_copy_from_before_the_others_joined_stops_serving(tmp_path: Path) -> N
         (tmp_path / "copy").rename(first.directory)
         await cluster.start(first)
         await until(lambda: not first.kv.is_ready())
-        with pytest.raises(Unavailable, match="older than the other nodes"):
+        with pytest.raises(Unavailable, match="before the other nodes joined"):
             await first.get(KEYS)
         assert await second.get(KEYS) == later
 
