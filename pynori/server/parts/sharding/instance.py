@@ -93,14 +93,17 @@ class DatabaseShard(Part):
                 f"the folder {database.directory} holds another shard than {shard.title}. It was left by a deleted "
                 "database, or put in the wrong place. Keep it elsewhere, and try again."
             )
+        # Nothing may wait at the fence of a conversion here, since that conversion waits for this instance to open.
+        is_converting = not shard.has_log and database.may_become_strong
+        notes_later = shard.has_log or is_converting  # A note takes an etag, for which it may need the others.
         if stored != marks:
             batch = database.batch()
             for name, mark in marks.items():
                 batch.set_position(name, mark)
-            if not shard.has_log:
+            if not notes_later:
                 _buckets_note(shard).add(batch)
-            await database.submit_here(batch)
-        if shard.has_log:  # A note takes an etag, for which a member may need the others.
+            await (database.admission.submit_past_fence if is_converting else database.submit_here)(batch)
+        if notes_later:
             self._tasks.start(f"buckets of {shard.name}", self._note_buckets(shard))
 
     async def _note_buckets(self, shard: Shard) -> None:
