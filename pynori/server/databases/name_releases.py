@@ -37,7 +37,12 @@ class NameReleases(Service):
         state.listen(self._state_changed)
 
     def _state_changed(self, changed: Changed) -> None:
-        if any(table == "cluster" and key.startswith((held_names.KEY, strong.RESERVED)) for table, key in changed):
+        if held_names.KEY in self._state.tables["cluster"]:
+            keys = (held_names.KEY, strong.RESERVED)
+            is_due = any(table == "cluster" and key.startswith(keys) for table, key in changed)
+        else:  # The holds then follow from the topology and from the notes about files.
+            is_due = any(table in ("cluster", "deleting") for table, _ in changed)
+        if is_due:
             self._changed.set()
 
     async def run(self) -> None:

@@ -36,7 +36,7 @@ SLOT: Final = b""  # the name of the note among them that has the id of the only
 FENCE: Final = b"fence/"
 CUT: Final = b"cut/"
 _CATCH_UP_S: Final = 0.1  # after which a member that waits for a lock asks whether it has missed a commit
-_BUSY: Final = "nothing was written, because other batches kept locking a document. Try again."
+_BUSY: Final = "other batches kept locking a document. This request has written nothing. Try again."
 
 Result = TypeVar("Result")
 
