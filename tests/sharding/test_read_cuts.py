@@ -9,6 +9,7 @@ import pytest
 
 import pynori
 from tests.sharding.databases import put
+from tests.strong.clusters import PYTHON_CLIENT
 
 ROUNDS = 8
 WRITES_PER_READ = 3  # of each writer at most, so that a slow machine does not multiply the work
@@ -90,8 +91,10 @@ def test_a_stale_index_serves_only_a_query_that_asks_for_it(db):
         assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
         assert "'Balances'" in refusal.json["Message"] and "__allowStale" in refusal.json["Message"]
     for body in (query | brief_wait, facets | brief_wait):
-        refusal = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"})
+        refusal = db.send("POST", "/queries", body, PYTHON_CLIENT)
         assert (refusal.status, refusal.json["Type"]) == (500, "System.TimeoutException")
+        timeout = db.send("POST", "/queries", body, {"Raven-Client-Version": "7.2.0"}).json
+        assert (timeout["IsStale"], timeout["Results"]) == (True, [])
     for members, headers in (
         ({}, STALE),
         ({"AllowStale": True}, {}),

@@ -12,8 +12,9 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.errors import RequestTimeout
+from pynori.errors import IndexIsStale, RequestTimeout
 from pynori.http.core.request import Request
+from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client
 from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
 from pynori.http.handlers.columnar import offers_columns
@@ -26,6 +27,7 @@ from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
 from pynori.queries.dependencies import is_volatile
+from pynori.queries.facts import Facts
 from pynori.queries.plan.parsing import parsed
 from pynori.queries.request import QueryRequest
 from pynori.runtime.scheduling import gil
@@ -65,9 +67,18 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     query_request = await _query_of(request, **changes)
     if query_request.debug == "explain":
         return await settle(orchestrator.forward(orchestrator.any_shard()))
-    if aggregates.handles(orchestrator, query_request):
-        return await aggregates.respond(orchestrator, query_request)
-    query = await open_query(orchestrator, query_request)
+    try:
+        if aggregates.handles(orchestrator, query_request):
+            return await aggregates.respond(orchestrator, query_request)
+        query = await open_query(orchestrator, query_request)
+    except IndexIsStale:
+        if query_request.wait_ms is None or b"raven-client-version" not in request.fields:
+            raise
+        if is_from_official_client(request, PYTHON_AGENT):  # It would return empty facets and suggestions.
+            raise
+        # The other clients raise their own timeout for this. An error would reach the program as another class.
+        facts = Facts(parsed(query_request).source.name, request.server.node_tag, 0, is_stale=True)
+        return json_response({"Results": [], "Includes": {}} | facts.ending((), clock, began_ms))
     etag = str(query.facts.result_etag)
     fields = etag_field(etag) + (NO_CACHE if is_volatile(query.plan.query) else b"")
     if query_request.wants_stamp:
