@@ -539,8 +539,8 @@ class Request(RequestBase):
         if (shard_map := state.sharded.get(self.database_name)) is not None:
             database_id = shard_map.id
         else:
-            record = state.records.get(self.database_name)
-            database_id = "" if record is None else values_id(record)
+            name = self.database_name
+            database_id = values_id(state.records.shared(name)) if state.records.has(name) else ""
         arguments = [self.text(key) for key in _KEYS_OF_CHANGES]
         parts = (client_id, database_id, self.method, self.route.path, arguments, xxh3_64_of(self.body))
         return sha256(msgspec.json.encode(parts)).hexdigest()[:32]
