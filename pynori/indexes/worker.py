@@ -213,7 +213,9 @@ class IndexWorker:
 
     def _leave_time_for_a_query(self) -> None:
         """Put off the first batch after an idle time, if a query is likely to come and publish it without a sync."""
-        if self._was_awaited and self._index.definition.priority != "High":
+        # A query's batch may have been announced together with the worker's own. It is then known by not being durable.
+        was_awaited = self._was_awaited or self._index.durable_progress is not None
+        if was_awaited and self._index.definition.priority != "High":
             self._put_off_until_ms = self._clock.monotonic_ms() + limits.INDEX_BATCH_INTERVAL_MS
 
     async def _wait_for_interval(self) -> None:

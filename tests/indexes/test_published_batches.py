@@ -109,8 +109,9 @@ def test_embedded_texts_are_durable_before_a_query_sees_them(tmp_path: Path) -> 
             assert db.backend.loaded_queries().indexes.find(result.index).durable_progress is None
 
 
+@pytest.mark.parametrize("has_worker_announced", [False, True])
 def test_a_put_and_a_waiting_query_cost_one_sync_after_an_idle_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_worker_announced: bool
 ) -> None:
     """The interval between two batches is over, so nothing else keeps the worker from committing before the query."""
     monkeypatch.setattr(worker, "SYNC_INTERVAL_MS", HOUR_MS)
@@ -129,6 +130,8 @@ def test_a_put_and_a_waiting_query_cost_one_sync_after_an_idle_time(
 
             await until(is_published)
             await until(lambda: is_asleep(indexes._workers[index]))
+            if has_worker_announced:  # as when the query's batch ends just after one of the worker's
+                indexes._workers[index]._was_awaited = False
             monkeypatch.setattr(limits, "INDEX_BATCH_INTERVAL_MS", HOUR_MS)
             indexes._workers[index]._last_commit_ms -= 2 * HOUR_MS
             sync_count = syncs_of(index)
