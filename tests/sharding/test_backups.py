@@ -283,11 +283,13 @@ def test_a_due_task_runs_once_and_names_a_shard_that_is_down(own_cluster, tmp_pa
     (copied,) = db.server.ask("GET", "/admin/databases", name=db.name)["PeriodicBackups"]
     folder = tmp_path / "all" / db.name
     first = run_task(db.through(own_cluster.nodes[1]), folder, copied["TaskId"], True)
+    first_id = status_of(db, copied["TaskId"])["LastOperationId"]
 
-    # A task whose destination has changed is due at once.
+    # A task whose destination has changed is due at once. The status names an operation only when it has ended.
     moved = {**task, "LocalSettings": {"FolderPath": str(tmp_path / "moved")}}
     db.server.ask("PUT", "/admin/configuration/server-wide/backup", moved)
-    wait_until(lambda: status_of(db, copied["TaskId"])["FolderName"] != first.parent.name)
+    wait_until(lambda: status_of(db, copied["TaskId"])["LastOperationId"] != first_id)
+    assert status_of(db, copied["TaskId"])["FolderName"] != first.parent.name
     assert len(list((tmp_path / "moved" / db.name).iterdir())) == 1
 
     own_cluster.nodes[2].kill()
