@@ -32,10 +32,10 @@ _TRANSFER_SCRIPTS = (
 _CREATE_SCRIPT = "this.Balance = args.amount; this.Log = [args.number]; this['@metadata'] = args.metadata;"
 _CLAIM_SCRIPT = "if (this.Log.length == 0) this.Log.push(args.number);"
 
-_QUERIES = ("from Accounts where startsWith(id(), $prefix)", "")  # The empty one stands for a load by prefix.
-_SUMS = ("from Accounts select sum(Balance) as Total",)
-_INDEXED_QUERY = "from Accounts where startsWith(id(), $prefix) and exists(Balance) order by Balance as long"
-_INDEXED_SUM = "from Accounts group by Bank select sum(Balance) as Total"
+_QUERIES = ("from {} where startsWith(id(), $prefix)", "")  # The empty one stands for a load by prefix.
+_SUMS = ("from {} select sum(Balance) as Total",)
+_INDEXED_QUERY = "from {} where startsWith(id(), $prefix) and exists(Balance) order by Balance as long"
+_INDEXED_SUM = "from {} group by Bank select sum(Balance) as Total"
 # Each has the number of documents in `Total`, or else in `TotalResults`. The empty one stands for the statistics.
 _COUNTS = ("from {} limit 0", "from {} select count() as Total", "from {} select sum(Weight) as Total", "")
 _INDEXED_COUNTS = ("from {} where Weight > 0 limit 0", "from {} group by Side select count() as Total")
@@ -58,9 +58,14 @@ Act = Generator[Request, Response, None]
 
 
 class StrongClients:
-    """One history, whose ids all contain `name`. Several threads may run its acts."""
+    """One history, whose ids all contain `name`. Several threads may run its acts.
 
-    def __init__(self, name: str, now: Callable[[], float], uses_indexes: bool = True) -> None:
+    A sum covers all accounts whose ids begin with `account_prefix`, also those of other histories.
+    """
+
+    def __init__(
+        self, name: str, now: Callable[[], float], uses_indexes: bool = True, account_prefix: str = "accounts"
+    ) -> None:
         self.history: list[Transaction] = []
         self.acts: dict[str, Callable[[Random], Act]] = {
             "audit": self._audit,
@@ -74,8 +79,11 @@ class StrongClients:
             "claim": self._claim,
             "register": self._register,
         }
-        self._queries = (*_QUERIES, _INDEXED_QUERY) if uses_indexes else _QUERIES
-        self.sums = (*_SUMS, _INDEXED_SUM) if uses_indexes else _SUMS
+        self._account_prefix = account_prefix
+        queries = (*_QUERIES, _INDEXED_QUERY) if uses_indexes else _QUERIES
+        self._queries = [text.format(_collection_of(account_prefix)) for text in queries]
+        sums = (*_SUMS, _INDEXED_SUM) if uses_indexes else _SUMS
+        self.sums = [text.format(_collection_of(account_prefix)) for text in sums]
         self.pair_collection = _collection_of(f"pairs{name}")
         self._count_queries = (*_COUNTS, *_INDEXED_COUNTS) if uses_indexes else _COUNTS
         self._counts: list[Count] = []
@@ -130,7 +138,7 @@ class StrongClients:
     def accounts(self) -> list[str]:
         """Return the ids of the accounts that are in use now. Their balances add up to zero."""
         bank = len(self.history) // _NUMBERS_PER_BANK
-        return [f"accounts/{self._name}-{bank}-{number}" for number in range(_ACCOUNT_COUNT)]
+        return [f"{self._account_prefix}/{self._name}-{bank}-{number}" for number in range(_ACCOUNT_COUNT)]
 
     # ---- steps
 
@@ -279,7 +287,7 @@ class StrongClients:
         for transaction in self.history:
             for key in transaction.appends:
                 writers.setdefault(key, []).append(transaction)
-        ids = [key for key in writers if key.startswith(("accounts/", "jobs/"))]
+        ids = [key for key in writers if key.startswith((f"{self._account_prefix}/", "jobs/"))]
         for start in range(0, len(ids), _LOAD_IDS_MAX):
             yield from self._load(ids[start : start + _LOAD_IDS_MAX])
         for key, transactions in writers.items():

@@ -6,12 +6,14 @@ new copy, since none loses its files.
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import chain, repeat
 
 from pynori import limits
+from pynori.drill.strong_clients import Request
 from tests.robustness.simulation import world
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.plan import Plan
@@ -135,6 +137,38 @@ class Scenes(StrongWorld):
 
 
 SCENES = (Scenes.isolate_leader, Scenes.hide_verdict, Scenes.delay_barrier, Scenes.race_pending_commit)
+
+
+class LateTransfers(Scenes):
+    """Two transfers of a history arrive after a conversion to multi-master, and conflict. Then it is converted back."""
+
+    def _work(self) -> None:
+        self._first_ids = self._instance_ids()
+        first, second, _ = self.nodes
+        self._finish("patch transfer", first)
+        transfers = [next(self._present.acts["patch transfer"](random.Random(seed))) for seed in (0, 1)]
+        self._convert_and_wait()
+        mend = self.faults._split({first.name})
+        for node, transfer in zip((first, second), transfers, strict=True):
+            self._send(node, transfer)
+        mend()
+        self._until("the conflict is resolved", lambda: not self._not_well(), QUIET_S, self._not_well)
+        accounts = filter(None, map(first.find(DB).database.get, self._histories[0].accounts()))
+        assert sum(json.loads(account.json)["Balance"] for account in accounts), "no half of a transfer was lost"
+        self._convert_and_wait()
+        self._finish("patch transfer", second)
+        self._finish("sum", first)
+        assert self._present.total_count == 1
+
+    def _send(self, node: Node, request: Request) -> None:
+        self.clients.outside_acts["late transfer"] = lambda node, db: self._ask(node, request)
+        self.clients.start(node, "late transfer", DB)
+        self._wait_for_clients()
+
+    def _convert_and_wait(self) -> None:
+        was_strong = self._present is not None
+        self.clients.start(self.nodes[0], "convert", DB)
+        self._until("the conversion", lambda: (self._present is None) == was_strong and not self._not_well(), QUIET_S)
 
 
 def run(seed: int, is_traced: bool = False) -> Result:

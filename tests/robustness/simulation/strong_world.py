@@ -101,8 +101,14 @@ class StrongWorld(World):
             self._begin_history()
 
     def _begin_history(self) -> None:
-        # The files of indexes are not simulated.
-        self._present = StrongClients(str(len(self._histories)), lambda: self.time.now, uses_indexes=False)
+        """Begin a history with a collection of accounts of its own.
+
+        The last transfers of an earlier one may have run in multi-master mode, where a conflict loses half of one.
+        The files of indexes are not simulated.
+        """
+        number = len(self._histories)
+        prefix = f"accounts{number or ''}"
+        self._present = StrongClients(str(number), lambda: self.time.now, uses_indexes=False, account_prefix=prefix)
         self._histories.append(self._present)
 
     def _noting_forks(self) -> Callable[[StrongInstance], None]:

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.planting import ask
-from tests.robustness.simulation import strong_scenes
+from tests.robustness.simulation import strong_scenes, world
 from tests.robustness.simulation.strong_world import run
 
 PLAIN = replace(
@@ -44,6 +44,11 @@ def test_the_history_is_strictly_serializable_and_the_members_are_equal(name: st
 @pytest.mark.parametrize("scene", strong_scenes.SCENES)
 def test_a_scripted_scene_passes(scene) -> None:
     assert not strong_scenes.run(strong_scenes.SCENES.index(scene)).failure
+
+
+def test_a_sum_leaves_out_the_accounts_that_were_written_in_multi_master_mode() -> None:
+    plan = replace(strong_scenes.PLAIN, weights={"convert": 1}, rule="latest")
+    assert not world.run(0, plan, kind=strong_scenes.LateTransfers).failure
 
 
 def test_a_seed_gives_the_same_history_although_writers_have_threads() -> None:
