@@ -24,7 +24,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 
 from pynori import limits
 from pynori.documents.kinds import Kind
-from pynori.errors import Corrupt, with_our_errors
+from pynori.errors import Corrupt, OutcomeNotKnown, Unavailable, with_our_errors
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
@@ -217,5 +217,7 @@ class Contents:
             try:
                 await self.sweep()
                 interval_count = min(2 * interval_count, _IDLE_INTERVALS_MAX) if self._is_idle() else 1
-            except Exception as error:  # a busy queue or a full disk; the next round tries again
+            except (Unavailable, OutcomeNotKnown) as error:  # The writer is busy or hangs, and a sweep can be repeated.
+                log.info("attachments", f"unused contents stay until the next sweep: {error}", db=self.database.name)
+            except Exception as error:  # such as a full disk; the next round tries again
                 log.error("attachments", f"dropping unused contents failed: {error}", db=self.database.name)

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from pynori_core.documents import Batch, CommandResult
 
 from pynori import limits
+from pynori.errors import OutcomeNotKnown, Unavailable
 from pynori.runtime.reporting import log
 
 ETAG_MAX = 2**63 - 1
@@ -110,7 +111,10 @@ class TombstoneCleaner:
                     continue
                 skipped_count = 0
                 purged = await self.purge()
-            except Exception as error:  # a busy queue or a full disk; the next round tries again
+            except (Unavailable, OutcomeNotKnown) as error:  # The writer is busy or hangs, and a purge can be repeated.
+                log.info("tombstones", f"tombstones are kept until the next purge: {error}", db=self._name)
+                continue
+            except Exception as error:  # such as a full disk; the next round tries again
                 log.error("tombstones", f"purging tombstones failed: {error}", db=self._name)
                 continue
             if purged:

@@ -17,6 +17,7 @@ from pynori.documents.database import Database, barrier_batch
 from pynori.documents.shared_entry import seed_of, shared_id
 from pynori.documents.wire import counts_of
 from pynori.errors import OutcomeNotKnown, Overloaded, PynoriError, Unavailable
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.strong.commits import encode_offer
@@ -217,6 +218,7 @@ class Member:
         reason = ""
         if pace is Pace.STALLED:
             reason = f"node {database.node_tag} stores no commits of database '{database.name}'. Its disk may hang"
+            log.warn("replication", reason, db=database.name)
         self.follower.refuse_readers(reason)
         database.admission.abandon_writes(reason)
 

@@ -1,11 +1,14 @@
 """Each request to a strong database ends, and says whether it may be stored. The servers run in this process."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
 from pynori import limits
+from pynori.documents.database import barrier_batch
 from pynori.errors import OutcomeNotKnown, Unavailable
+from pynori.runtime.reporting import log
 from pynori.strong import stalls
 from pynori.strong.follower import Follower
 from pynori.strong.member import Member
@@ -64,6 +67,34 @@ def test_a_short_request_ends_at_its_deadline_and_long_work_goes_on(tmp_path, mo
         may_commit.set()
         await asyncio.gather(*long_work)
         assert stored(a, "large") and not stored(a, "things/1")
+
+    run(tmp_path, steps)
+
+
+def test_a_stall_is_logged_once_and_is_not_an_error_of_the_cleaners(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "TOMBSTONE_PURGE_INTERVAL_MS", 20)
+    monkeypatch.setattr(limits, "CONTENT_SWEEP_INTERVAL_MS", 20)
+    lines = []
+
+    def note(level, source, message, **fields):
+        if "disk may hang" in message:
+            lines.append((level, source))
+
+    for level in ("info", "warn", "error"):
+        monkeypatch.setattr(log, level, partial(note, level))
+
+    async def steps(cluster):
+        a, _ = await cluster.of(2)
+        await create(a, "AB", Settings=STRONG)
+        opened = await opened_on(a)
+        database = opened.database
+        await database.put("gone", b"{}")
+        await database.delete("gone")
+        monkeypatch.setattr(type(database.contents), "sweep", lambda contents: database.submit(barrier_batch()))
+        opened.strong.member._follow_pace(stalls.Pace.STALLED)
+        await until(lambda: {source for _, source in lines} >= {"tombstones", "attachments"})
+        opened.strong.member._follow_pace(stalls.Pace.CURRENT)
+        assert [line for line in lines if line[0] != "info"] == [("warn", "replication")]
 
     run(tmp_path, steps)
 
