@@ -12,7 +12,7 @@ import pytest
 
 from pynori.drill.launcher import SERVE, LaunchedServer, find_damage
 from tests.ports import reserve
-from tests.waiting import wait_until
+from tests.waiting import WAIT_SECONDS, wait_until
 
 ROOT = Path(__file__).resolve().parents[1]
 ANY_PORT_URL = "http://127.0.0.1:0"  # the server chooses a free port
@@ -42,7 +42,7 @@ class RestartableServer:
         port = int(self.url.rpartition(":")[2])
         reserve(port)
 
-    def ask(self, method: str, target: str, body: Any = None, timeout: float = 10) -> Any:
+    def ask(self, method: str, target: str, body: Any = None, timeout: float = WAIT_SECONDS) -> Any:
         """Send a request with a JSON body. Return the JSON of the response, or None if the response is empty."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + target, data, method=method)

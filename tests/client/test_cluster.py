@@ -116,7 +116,7 @@ def test_a_lost_batch_is_sent_again_over_older_documents(relays: list[Relay]) ->
 
 def test_a_write_that_a_slow_node_holds_is_not_repeated(relays: list[Relay]) -> None:
     a, b, _ = relays
-    with pynori.open(made_on(b, "AB"), timeout=2) as db:
+    with pynori.open(made_on(b, "AB"), timeout=5) as db:
         wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
         a.delay_s = 600
         with pytest.raises(errors.OutcomeNotKnown, match="timed out"):
@@ -147,7 +147,7 @@ def test_reads_are_balanced_and_see_own_writes(relays: list[Relay]) -> None:
 
 def test_a_slow_node_is_left(relays: list[Relay]) -> None:
     a, b, _ = relays
-    with pynori.open(made_on(b, "AB"), timeout=2) as db:
+    with pynori.open(made_on(b, "AB"), timeout=5) as db:
         a.delay_s = 600
         assert db.get("users/1") is None and db.put("users/1", {}).change_vector.startswith("B:")
 

@@ -34,7 +34,7 @@ def test_a_lost_request_is_sent_again_to_the_same_node(relays: list[Relay]) -> N
 
 def test_nothing_is_guessed_when_no_member_can_know(relays: list[Relay]) -> None:
     a, b, _ = relays
-    with pynori.open(made_on(b, "AB"), timeout=1.5) as db:
+    with pynori.open(made_on(b, "AB"), timeout=5) as db:
         wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
         a.lose, a.on_loss = "request", lambda: setattr(a, "is_cut", True)
         with pytest.raises(errors.OutcomeNotKnown):

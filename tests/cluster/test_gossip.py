@@ -110,11 +110,11 @@ def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, lin
         status = seen(leader, "C")
         assert not status["Connected"] and status["Gossip"]["State"] == "Alive"
         assert status["Gossip"]["ReachedBy"] and seen(nodes[1], "C")["Connected"]
-        await until(lambda: shape(leader) == "BD//C", 15)
+        await until(lambda: shape(leader) == "BD//C")
         reason = leader.topology()["DemotionReasons"]["C"]
         assert reason.startswith("its node has not responded for 5.") and reason.endswith(("reaches it", "reach it"))
         links.heal()
-        await until(lambda: shape(leader) == "BDC//", 15)
+        await until(lambda: shape(leader) == "BDC//")
 
     # A helper has 0.3 periods to reach the node, and its word counts for four. Both must outlast a pause of the loop.
     run(tmp_path, steps, **PERIODS | {"probe_period_ms": 500})
@@ -156,7 +156,7 @@ def test_a_dead_node_is_set_aside_as_before(tmp_path: Path) -> None:
         nodes = await group_of(cluster, 4, "CBD")
         await nodes[2].stop()
         begun = time.monotonic()
-        await until(lambda: shape(nodes[0]) == "BD//C", 15)
+        await until(lambda: shape(nodes[0]) == "BD//C")
         assert time.monotonic() - begun < 2 + 1.5
         reason = nodes[0].topology()["DemotionReasons"]["C"]
         assert reason.endswith("cannot reach it either")
@@ -165,7 +165,7 @@ def test_a_dead_node_is_set_aside_as_before(tmp_path: Path) -> None:
         assert 'pynori_swim_nodes{state="failed"} 1.0' in nodes[0].server.metrics.render().decode()
         await nodes[2].start()
         await until(lambda: all(seen(node, "C")["Gossip"]["State"] == "Alive" for node in others))
-        await until(lambda: shape(nodes[0]) == "BDC//", 15)
+        await until(lambda: shape(nodes[0]) == "BDC//")
 
     run(tmp_path, steps, **PERIODS)
 

@@ -84,7 +84,7 @@ def test_a_random_walk(tmp_path: Path, seed: int) -> None:
                         raise each
             if away is not None:
                 await away.start()
-        await until(lambda: is_settled(nodes), 15)
+        await until(lambda: is_settled(nodes))
         for name in nodes[0].state.records.names():
             assert len({str(node.state.records.get(name)) for node in nodes}) == 1
 

@@ -14,6 +14,7 @@ from pynori_core.encoding import Document
 from pynori import errors
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.runtime.system.rand import SeededRand
+from tests.waiting import WAIT_SECONDS
 
 OPTIONS = DatabaseOptions()
 Body = Callable[[Database], Awaitable[None]]
@@ -423,12 +424,12 @@ def test_listeners_hear_of_every_commit(tmp_path: Path) -> None:
         heard = asyncio.Event()
         database.listen(heard.set)
         await database.put("users/1", document("Users"))
-        await asyncio.wait_for(heard.wait(), 5)
+        await asyncio.wait_for(heard.wait(), WAIT_SECONDS)
         heard.clear()
         batch = database.batch()
         batch.put("users/2", document("Users"))
         await asyncio.to_thread(database.execute, batch)
-        await asyncio.wait_for(heard.wait(), 5)
+        await asyncio.wait_for(heard.wait(), WAIT_SECONDS)
         database.unlisten(heard.set)
         heard.clear()
         await database.put("users/3", document("Users"))

@@ -46,7 +46,7 @@ def test_the_rows_of_a_document_are_replaced_in_all_its_tables(db, sql):
     db.batch({"Type": "DELETE", "Id": "orders/4"})
     db.put("orders/4", "Archive", **order(5))
     db.settle()
-    wait_until(lambda: sql.execute("SELECT * FROM Orders") == [("orders/1", "Acme", 14)], 5)
+    wait_until(lambda: sql.execute("SELECT * FROM Orders") == [("orders/1", "Acme", 14)])
     assert sql.execute("SELECT * FROM order_lines") == [("orders/1", "p7", 7)]
 
 

@@ -8,6 +8,8 @@ from urllib.parse import quote
 
 import pytest
 
+from tests.waiting import WAIT_SECONDS
+
 
 def user(name: str) -> dict[str, object]:
     return {"Name": name, "@metadata": {"@collection": "Users"}}
@@ -145,7 +147,7 @@ def test_repeated_reads_answer_as_single_ones(run, open_api, more: str) -> None:
                 writer.write(f"GET {target} HTTP/1.1\r\nHost: localhost:8080\r\n{more}\r\n".encode())
                 received = b""
                 while not api.door.parse_whole(received):
-                    received += await asyncio.wait_for(reader.read(65536), 2)
+                    received += await asyncio.wait_for(reader.read(65536), WAIT_SECONDS)
                 (repeated,) = api.door.parse_whole(received)
                 alone = await api.call("GET", target)
                 assert (repeated.status, repeated.body) == (alone.status, alone.body), id
@@ -168,7 +170,7 @@ def test_repeated_writes(run, open_api) -> None:
                 writer.write(head.encode() + body)
                 received = b""
                 while not api.door.parse_whole(received):
-                    received += await asyncio.wait_for(reader.read(65536), 2)
+                    received += await asyncio.wait_for(reader.read(65536), WAIT_SECONDS)
                 (answer,) = api.door.parse_whole(received)
                 return answer.status, json.loads(answer.body)
 
@@ -206,7 +208,7 @@ def test_a_connection_outlives_its_database(run, open_api) -> None:
                 writer.write(head.encode() + body)
                 received = b""
                 while not api.door.parse_whole(received):
-                    received += await asyncio.wait_for(reader.read(65536), 2)
+                    received += await asyncio.wait_for(reader.read(65536), WAIT_SECONDS)
                 return api.door.parse_whole(received)[0].status
 
             for _ in range(3):

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from tests.waiting import WAIT_SECONDS
+
 Run = Callable[..., None]
 DB = "/databases/db"
 MAP = "from u in docs.Users select new { u.Name, Part = 100 / u.Age }"
@@ -199,7 +201,7 @@ def test_reset_is_a_method(open_api: Callable[..., Any], run: Run) -> None:
             for _ in range(2):
                 for method in (b"RESET", b"GET", b"PATCH"):
                     writer.write(method + b" /databases/db/indexes?name=People HTTP/1.1\r\nHost: localhost\r\n\r\n")
-                    head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 5)
+                    head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), WAIT_SECONDS)
                     size = int(head.lower().split(b"content-length: ")[1].split(b"\r\n")[0])
                     body = await reader.readexactly(size)
                     assert head.startswith(b"HTTP/1.1 400" if method == b"PATCH" else b"HTTP/1.1 200"), (head, body)

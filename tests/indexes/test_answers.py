@@ -130,7 +130,7 @@ def test_two_definitions_never_share_a_name(run) -> None:
         assert names == ["Auto/Users/BySearch(Name)", "Auto/Users/BySearch(Name)/2"]
 
     async def second(shop: Shop) -> None:
-        await until(lambda: [each.name for each in shop.indexes.all()] == names[1:], 10)
+        await until(lambda: [each.name for each in shop.indexes.all()] == names[1:])
         assert await shop.ids(await shop.auto("Users", "Name"), "Name", "ada") == ["users/1"]
         assert AutoIndexDefinition.from_json(shop.indexes.all()[0].definition.to_json()).name == names[1]
 

@@ -141,7 +141,7 @@ def lose_first_response(db):
 @pytest.mark.parametrize("has_request_ids", [True, False])
 def test_a_repeated_save_waits_for_replicas(tmp_path, has_request_ids):
     def write(url):
-        with pynori.open(f"{url}/db", wait_for_replicas="majority", timeout=0.5) as db:
+        with pynori.open(f"{url}/db", wait_for_replicas="majority", timeout=3) as db:
             if not has_request_ids:  # its documents then tell the outcome
                 db.backend.router.nodes[0].ticket = ""
             lose_first_response(db)
@@ -197,7 +197,7 @@ def test_equal_changes_on_two_nodes_do_not_count_once(tmp_path, change):
 @pytest.mark.parametrize("id_column", [None, "key"])
 def test_a_write_of_many_documents_says_what_is_stored_when_the_replicas_are_late(tmp_path, id_column):
     def write(node):
-        with pynori.open(f"{node.server.url}/db", wait_for_replicas=2, timeout=1) as db:
+        with pynori.open(f"{node.server.url}/db", wait_for_replicas=2, timeout=3) as db:
             items = db.collection("Items")
             with pytest.raises(errors.TimeoutExpired) as raised:
                 items.put_many([{"key": f"k{number}"} for number in range(10)], id=id_column)

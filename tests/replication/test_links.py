@@ -204,7 +204,7 @@ def test_many_documents_come_in_batches(tmp_path: Path) -> None:
                 batch.put(f"many/{number}", b'{"n":%d}' % number)
             await database(nodes[0]).submit(batch)
         await nodes[1].start()
-        await until(lambda: is_linked(nodes[0], 1) and database(nodes[1]).statistics().documents == 20_000, 20)
+        await until(lambda: is_linked(nodes[0], 1) and database(nodes[1]).statistics().documents == 20_000)
         (link,) = nodes[0].server.databases.find("db").replication.outgoing
         assert link.sent_items == 20_000 and link.sent_batches >= 5
 

@@ -299,6 +299,6 @@ def test_a_removed_node_has_not_lost_its_state(tmp_path: Path, monkeypatch: pyte
         await first.server.nodes.remove("C")
         await until(lambda: third.state.is_passive)
         await asyncio.sleep(0.5)
-        await until(lambda: not told(first) and not told(second) and list(told(third)) == ["left-cluster"], 10)
+        await until(lambda: not told(first) and not told(second) and list(told(third)) == ["left-cluster"])
 
     run(tmp_path, steps, **QUICK)

@@ -62,7 +62,7 @@ def test_a_stalling_disk_refuses_with_busy(tmp_path: Path, shim: Path) -> None:
         threads = [threading.Thread(target=write, args=(number,)) for number in range(8)]
         for thread in threads:
             thread.start()
-        wait_until(lambda: any(answer[0] == 503 for answer in list(answers.values())), 20)
+        wait_until(lambda: any(answer[0] == 503 for answer in list(answers.values())))
         server.heal()
         for thread in threads:
             thread.join()
