@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 import ravendb
+from ravendb.documents.operations.attachments import PutAttachmentOperation
 from ravendb.documents.operations.statistics import GetStatisticsOperation
 from ravendb.exceptions.raven_exceptions import RavenException
 
@@ -65,6 +66,34 @@ def test_a_node_that_is_down_does_not_make_the_python_client_store_an_empty_atta
                 save_photo(store, name)
         stored = db.load("things/1")["@metadata"].get("@attachments", [])
         assert {attachment["Size"] for attachment in stored} <= {len(PHOTO)}
+
+
+@pytest.mark.parametrize("shard_count", [0, 3])
+def test_the_operation_of_the_python_client_stores_its_bytes_without_their_form(cluster, shard_count):
+    form = b'--x\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\nhello\r\n--x--\r\n'
+    form_type = "multipart/form-data; boundary=x"
+    with cluster.database(shard_count, 2 if shard_count else 3, Settings=STRONG) as db:
+        db.save(put("things/1", {}))
+
+        def stored():
+            return db.send("GET", "/attachments", id="things/1", name="f").body
+
+        for node in cluster.nodes:
+            with closing(ravendb.DocumentStore(node.url, db.name)) as store:
+                store.conventions.disable_topology_updates = True
+                store.initialize()
+                for content in (PHOTO, b"", b"\r\n--", form):
+                    details = store.operations.send(PutAttachmentOperation("things/1", "f", content, form_type))
+                    assert (details.size, stored()) == (len(content), content)
+                store.operations.send(PutAttachmentOperation("things/1", "f", (piece for piece in [form]), form_type))
+                assert stored() == form
+
+        fields = {"Content-Type": form_type}
+        db.send("PUT", "/attachments", form + b"!", fields, id="things/1", name="f")
+        assert stored() == form + b"!"
+        for body in (b"--x--\r\n", form.removesuffix(b"--x--\r\n") + form, form[:-12]):
+            assert db.send("PUT", "/attachments", body, fields | PYTHON_CLIENT, id="things/1", name="f").status == 400
+        assert stored() == form + b"!"
 
 
 def test_the_python_client_stores_an_empty_attachment_where_that_is_certain(cluster, db):

@@ -31,8 +31,9 @@ from pynori.documents.database import Database
 from pynori.documents.uploads import Uploads, check_size
 from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, from_engine, with_our_errors
 from pynori.http.core.conditions import expected_version, needs_version
+from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
-from pynori.http.core.resending import refuse_drained_stream
+from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client, refuse_drained_stream
 from pynori.http.core.response import (
     Answer,
     Deferred,
@@ -93,19 +94,43 @@ async def put(request: Request) -> Response:
     database = request.open_database().database
     id, name, content_type = request.required("id"), request.required("name"), request.text("contenttype")
     check_texts(id, name, content_type)
-    check_size(int(request.fields.get(b"content-length", b"0")))
+    is_form = _is_form_of_python_client(request)
+    if not is_form:
+        check_size(int(request.fields.get(b"content-length", b"0")))
     if "remoteat" in request.query:
         raise not_supported("remoteAt", "attachments in remote storage")
     assert request.stream is not None
     with closing(Uploads(database.contents)) as uploads:
-        while piece := await request.stream.read():
-            await uploads.write(piece)
+        if is_form:
+            await _upload_only_part(Parts(request.stream, request.fields[b"content-type"]), uploads)
+        else:
+            while piece := await request.stream.read():
+                await uploads.write(piece)
         upload = await uploads.finish()
-        refuse_drained_stream(request, name, content_type, upload.content.size_bytes)
+        if not is_form:  # The client sends bytes whole each time.
+            refuse_drained_stream(request, name, content_type, upload.content.size_bytes)
         command = put_attachment(id, name, content_type, upload, expected(request))
         await uploads.store()
         (result,) = await database.extend(command)
     return json_response(described(id, Attachment.written(result)), 201)
+
+
+def _is_form_of_python_client(request: Request) -> bool:
+    """Return whether the body is the form in which RavenDB's Python client wraps a content that it got as `bytes`.
+
+    That client names the attachment's own type only in the query, and sends a stream without this header field.
+    """
+    is_form = request.fields.get(b"content-type", b"").startswith(b"multipart/form-data;")
+    return is_form and is_from_official_client(request, PYTHON_AGENT)
+
+
+async def _upload_only_part(parts: Parts, uploads: Uploads) -> None:
+    if not await parts.next():
+        raise InvalidArgument("the form must have the attachment as its only part, got no part")
+    async for piece in parts.pieces():
+        await uploads.write(piece)
+    if await parts.next():
+        raise InvalidArgument("the form must have the attachment as its only part, got several")
 
 
 def delete(request: Request) -> Reply:
