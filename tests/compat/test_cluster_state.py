@@ -1,0 +1,44 @@
+"""Held names, the mark of a removed node and the id of a re-formed cluster mean what they meant when written."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from pynori.cluster.consensus.store import Store
+from pynori.cluster.model import topology
+from pynori.cluster.raft.types import Membership
+from pynori.errors import Unavailable
+from tests.cluster.cluster_of_nodes import run
+from tests.compat.make_cluster_state import HERE
+from tests.compat.make_logs import apply_log
+
+GOLDEN = json.loads((HERE / "1.json").read_text())
+
+
+def test_a_name_is_held_until_each_node_has_closed_its_instance_or_has_left():
+    log = GOLDEN["log"]
+    effects = apply_log([(step["kind"], bytes.fromhex(step["data"])) for step in log])
+    assert effects == [{"changes": step["changes"], "errors": step["errors"]} for step in log]
+    holds = [step["changes"]["cluster held_names"] for step in effects if "cluster held_names" in step["changes"]]
+    assert holds == [{"db": dict.fromkeys(tags, 6)} for tags in ("ABC", "BC", "B")] + [{}]
+    assert [step["errors"] for step in effects[-4:]] == [["OperationFailed"], [], [], []]
+
+
+def test_a_node_that_was_removed_founds_no_cluster(tmp_path):
+    async def steps(cluster):
+        node = await cluster.add()
+        await node.stop()
+        stored = GOLDEN["removed node"]
+        with closing(Store.open(node.directory / "System", None)) as store:
+            store.begin(stored, Membership(frozenset((stored["id"],))), 1)
+        await node.start()
+        with pytest.raises(Unavailable, match="was removed from its cluster"):
+            await node.server.databases.create({"DatabaseName": "db"}, 1)
+
+    run(tmp_path, steps)
+
+
+def test_a_reformed_cluster_keeps_the_id_that_its_clients_know():
+    cluster_id = topology.cluster_id_of({"identity": GOLDEN["re-formed identity"]})
+    assert cluster_id == "5b1c0a52-7a0e-4d0b-9c53-0d6f3c1e8a47+c9d8e7f6-1a2b-4c3d-9e4f-5a6b7c8d9e0f"
