@@ -65,7 +65,8 @@ def command(directory: Path, others: tuple[Path, ...], yes: bool, dry_run: bool,
             )
         if writes:
             store.write(plan.round, clears_log=True)
-    say(f"node {plan.tag} is a cluster of one now. Start it." if writes else UNCHANGED)
+    step = "Start it, and restart the programs that use `pynori.open` or `pynori.kv`."
+    say(f"node {plan.tag} is a cluster of one now. {step}" if writes else UNCHANGED)
 
 
 @click.command()
@@ -104,6 +105,7 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
     """Hold the data directory of a stopped node, and give its store with the plan for a cluster of one."""
     from pynori.cluster.consensus.store import Store
     from pynori.cluster.state.reforming import plan_reformation
+    from pynori.runtime.system.rand import SystemRand
     from pynori.runtime.time.clock import SystemClock
     from pynori.server.process.data_directory import DataDirectory
 
@@ -120,7 +122,7 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
         try:
             with closing(Store.open(held.system, key_of(held.system))) as store:
                 # With the time as the term, fencing tokens keep rising although indexes may be given again.
-                yield store, plan_reformation(store, least_term=int(SystemClock().now().timestamp()))
+                yield store, plan_reformation(store, SystemRand(), least_term=int(SystemClock().now().timestamp()))
         finally:
             held.release()
 

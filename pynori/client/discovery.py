@@ -39,6 +39,7 @@ from pynori.errors import (
     WrongKey,
 )
 from pynori.letters import to_lower
+from pynori.protocol.fields import origin_of
 from pynori.runtime.net.address import SERVER, Address, parse_database_address
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.reporting.commands import format_group_command
@@ -146,7 +147,7 @@ class Discovery:
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
                 break
-            node = Node(address, self.tls, "" if address in self._given else self._cached_cluster_id())
+            node = Node(address, self.tls)
             try:
                 return self._ask_first(node, timeout_ms)
             except OtherProtocol as error:
@@ -178,6 +179,10 @@ class Discovery:
         encryption, and must not write to an unencrypted database.
         """
         topology = self._ask_within(node, timeout_ms)
+        # A remembered address may lead to a re-formed cluster, because the database is being opened again.
+        origin = "" if node.url in map(str, self._given) else origin_of(self._cached_cluster_id())
+        if origin not in ("", origin_of(topology.cluster_id)):
+            raise DatabaseDoesNotExist(self._name)
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)
         if self._options.consistency == "strong" and topology.is_multi_master:
@@ -190,16 +195,20 @@ class Discovery:
                 raise WrongKey(f"the database '{self._name}' is not encrypted, but a key was given")
         return topology
 
-    def again(self, silent: set[str]) -> Topology | None:
+    def again(self, silent: set[str], reasons: list[str]) -> Topology | None:
         """Ask the given addresses other than `silent` for the topology, after all known nodes have failed.
 
-        Return None if none of them has the database in the present cluster.
+        Return None if none of them has the database in the present cluster. Their refusals are added to `reasons`.
         """
         for address in self._given:
             if str(address) in silent:
                 continue
-            with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
+            try:
                 return self.ask(Node(address, self.tls, self.cluster_id))
+            except DatabaseDoesNotExist as refusal:
+                reasons.append(f"{address} says: {refusal}")
+            except NoAnswer:
+                continue
         return None
 
     def ask(self, node: Node) -> Topology:
@@ -210,7 +219,8 @@ class Discovery:
         path = with_query("/topology", name=self._name, shards="true", cluster="true")
         reply = node.send(Call("GET", path), timeout_ms)
         if "database-missing" in reply.fields:
-            raise DatabaseDoesNotExist(self._name)
+            refusal = reply.error()
+            raise refusal if isinstance(refusal, DatabaseDoesNotExist) else DatabaseDoesNotExist(self._name)
         if reply.status in _NOT_ALLOWED and (self.tls is not None or CODE_FIELD.lower() in reply.fields):
             raise reply.error()
         try:

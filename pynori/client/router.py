@@ -169,7 +169,7 @@ class Router:
             shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
         fields = fields or {}
         lacking_urls: set[str] = set()
-        for node in self._candidates(is_balanced, shard, lacking_urls):
+        for node in self._candidates(is_balanced, shard, lacking_urls, reasons):
             self.check_open()
             try:
                 node_call = call if isinstance(call, Call) else call(node)
@@ -201,7 +201,7 @@ class Router:
             raise mismatch
         if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
             raise refusal
-        raise not_reachable(self._name, reasons)
+        raise not_reachable(self._name, list(dict.fromkeys(reasons)))
 
     def _exchange_with_shard(self, node: Node, shard: Shard, call: Call, fields: Mapping[str, str]) -> Reply | None:
         """Send a call directly to its shard, if `node` is that shard's node.
@@ -357,10 +357,13 @@ class Router:
         shards = self._shards
         return shards.shard_of(id) if shards is not None and id else None
 
-    def _candidates(self, is_balanced: bool, shard: Shard | None, lacking_urls: set[str]) -> Iterator[Node]:
+    def _candidates(
+        self, is_balanced: bool, shard: Shard | None, lacking_urls: set[str], reasons: list[str]
+    ) -> Iterator[Node]:
         """Yield each node once, best first, including those that a new topology adds meanwhile.
 
         The caller adds to `lacking_urls` the nodes that respond without the database. They may still know the topology.
+        Given addresses that refuse to tell it add to `reasons`.
         """
         self._used_ms = _now_ms()
         nodes = self.nodes
@@ -381,7 +384,7 @@ class Router:
                 yield node
             if is_last_round:
                 return
-            if (topology := self._discovery.again(tried - lacking_urls)) is not None:
+            if (topology := self._discovery.again(tried - lacking_urls, reasons)) is not None:
                 self._follow(topology)
 
     def _return_to_preferred(self) -> None:

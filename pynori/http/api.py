@@ -104,7 +104,7 @@ The Studio does this for every change.
 An address can pass to another cluster, which may have a database of the same name.
 `GET /topology?name=NAME&cluster=true` returns the id of a node's cluster as `ClusterId`. Send that id in the header
 `Pynori-Cluster`, and a node of any other cluster responds as if the database did not exist. `pynori.open` does so.
-The server ignores a slash after the id, and what follows it.
+Re-forming a cluster changes its id. The server ignores a slash after the id, and what follows it.
 
 ## The protocol number
 

@@ -4,6 +4,9 @@ A client's connection may lead to another server at any time, after a restart or
 Pynori's clients is its own hello: it has the number in `HELLO_FIELD`, and a server with another number refuses it.
 Other programs send no such field, and are served.
 
+A cluster's id, as clients compare it, changes when the cluster is re-formed: it is the id of its *origin*, which the
+nodes use among each other, with a random mark of the last re-formation.
+
 The client also appends the number to the id of the cluster for which the request is meant. A server that compares no
 numbers takes that for the id of another cluster, and so refuses the request too.
 """
@@ -19,6 +22,7 @@ HELLO_KEY: Final = HELLO_FIELD.lower()
 HELLO: Final = f"{PROTOCOL} {RELEASE}"  # the value of the field
 CLUSTER_SUFFIX: Final = f"/{PROTOCOL}"
 _DIGITS_MAX: Final = 9
+_BEFORE_MARK: Final = "+"
 
 
 def require_same_hello(hello: str, *, peer: str, this: str) -> None:
@@ -31,3 +35,31 @@ def require_same_hello(hello: str, *, peer: str, this: str) -> None:
 def cluster_id_in(value: bytes) -> bytes:
     """Return the id in the value of the field that names a cluster."""
     return value.partition(b"/")[0]
+
+
+def reformed_id(origin: str, mark: str) -> str:
+    """Return the id that a re-formation gives to a cluster."""
+    return origin + _BEFORE_MARK + mark
+
+
+def origin_of(cluster_id: str) -> str:
+    """Return the id that a cluster had before any re-formation."""
+    return cluster_id.partition(_BEFORE_MARK)[0]
+
+
+def explain_reformation(wanted_id: str, own_id: str, step: str) -> str | None:
+    """Say why a node refuses a client of another cluster, if a re-formation has separated the two.
+
+    `step` is what the program does to go on with this node's cluster.
+    """
+    if origin_of(wanted_id) != origin_of(own_id):
+        return None
+    if _BEFORE_MARK not in own_id:
+        return (
+            "this node has old data, because the client's cluster was re-formed without it. Stop it, and start the "
+            "re-formed node."
+        )
+    return (
+        "this node's cluster was re-formed, so it is another cluster than the client has used, and may lack writes "
+        f"that the client has seen. To go on with it, {step}."
+    )

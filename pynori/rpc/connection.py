@@ -24,7 +24,7 @@ from pynori_core.rpc import METADATA_SIZE_BYTES_MAX, Call, Compressed, Memory, S
 
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
-from pynori.protocol.fields import cluster_id_in, require_same_hello
+from pynori.protocol.fields import cluster_id_in, explain_reformation, require_same_hello
 from pynori.protocol.hello import require_same_protocol
 from pynori.rpc import methods
 from pynori.rpc.schema import Message, Method
@@ -211,8 +211,9 @@ class Connection(_Base):
         if (fields := call.fields) is not None:
             if fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
                 raise RpcError(Status.UNIMPLEMENTED, "grpc-encoding must be identity, gzip or deflate")
-            if cluster_id_in(fields.get(CLUSTER_FIELD, b"")) not in (shared.cluster_id, b""):
-                raise RpcError(Status.UNAVAILABLE, _OF_OTHER_CLUSTER, OTHER_CLUSTER)
+            if (wanted_id := cluster_id_in(fields.get(CLUSTER_FIELD, b""))) not in (shared.cluster_id, b""):
+                reason = explain_reformation(wanted_id.decode("latin-1"), shared.cluster_id.decode(), "connect again")
+                raise RpcError(Status.UNAVAILABLE, reason or _OF_OTHER_CLUSTER, OTHER_CLUSTER)
         if fields is None or fields.get(HELLO_NAME) != OWN_HELLO:
             _check_client(call)
         if self.abandoned > limits.RPC_CALLS_MAX:

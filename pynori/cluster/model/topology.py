@@ -21,6 +21,7 @@ import msgspec
 from pynori import limits
 from pynori.cluster.raft.membership import ChangeKind, MembershipChange, NodeChange
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.protocol.fields import reformed_id
 from pynori.protocol.hello import PROTOCOL
 
 MEMBER, PROMOTABLE, WATCHER = "Member", "Promotable", "Watcher"
@@ -29,6 +30,14 @@ LEAVING = "leaving"  # a field that is true in a node which is being removed, an
 KEY = ("cluster", "topology")
 
 Node = dict[str, Any]
+
+
+def cluster_id_of(entries: Mapping[str, Any]) -> str:
+    """Return the id by which clients keep to their cluster, or "" without one. `entries` is the table `cluster`."""
+    if (identity := entries.get("identity")) is None:
+        return ""
+    origin = str(identity["topology_id"])
+    return reformed_id(origin, identity["reformation"]) if "reformation" in identity else origin
 
 
 class Guard(msgspec.Struct, frozen=True):

@@ -3,6 +3,7 @@
 The node applies all that its log holds, since any of it may have been committed. The other nodes are then recorded as
 removed, so one that returns is told so and turns passive. The lost majority may have gone further than this node knows.
 Therefore raft indexes, terms and counters jump ahead, so that no number that clients have seen is issued again.
+For clients it is another cluster from then on, and so is each one that is re-formed from another survivor or image.
 
 A database without an instance here keeps its record, with this node as its member and without files.
 """
@@ -22,6 +23,7 @@ from pynori.cluster.model.keyvalue_terms import term_after
 from pynori.cluster.model.records import group_id
 from pynori.cluster.raft.types import HardState, Membership
 from pynori.errors import OperationFailed
+from pynori.runtime.system.rand import Rand, guid
 
 
 @dataclass(slots=True)
@@ -44,7 +46,7 @@ class Reformation:
     round: Round
 
 
-def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
+def plan_reformation(store: Store, rand: Rand, least_term: int = 0) -> Reformation:
     """Compute the changes of a re-formation, without storing them. Blocks.
 
     The key-value shards continue in `least_term`, which is the Unix time, or in a later term if one of them has reached
@@ -63,6 +65,7 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     if loaded.node is None or old_topology is None or not topology.tag_of(old_topology, loaded.node["id"]):
         raise OperationFailed("the node is not a member of a cluster, so there is nothing to re-form")
     tag, node_id = loaded.node["tag"], loaded.node["id"]
+    view.put("cluster", "identity", {"topology_id": loaded.node["topology_id"], "reformation": guid(rand)})
     by_role: dict[str | None, list[str]] = {"Member": [], "Rehab": [], "Promotable": [], None: []}
     sequences = {}
     for key in sorted(view.keys("records")):

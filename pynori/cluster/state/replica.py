@@ -98,6 +98,11 @@ class Replica:
         return "" if identity is None else str(identity["topology_id"])
 
     @property
+    def cluster_id(self) -> str:
+        """The id that all clients compare. Unlike `topology_id`, it changes when the cluster is re-formed."""
+        return topology.cluster_id_of(self.tables["cluster"])
+
+    @property
     def topology(self) -> dict[str, Any]:
         """The nodes of the cluster, see `topology.py`; shared: not to be changed."""
         found: dict[str, Any] | None = self.tables["cluster"].get("topology")

@@ -87,6 +87,7 @@ async def _run_after_conversion(
     opened = request.open_database()
     await opened.mode.wait_for_switch()
     if opened.strong is instance:
+        instance.refuse_during_recovery()
         raise error
     return await settle(run() if opened.strong is None else after_barrier(request, opened.strong, run))
 

@@ -70,7 +70,7 @@ from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
-from pynori.protocol.fields import cluster_id_in
+from pynori.protocol.fields import cluster_id_in, explain_reformation
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -193,10 +193,10 @@ class Route:
         hello = request.fields.get(HELLO_NAME)
         if hello != OWN_HELLO and (hello is not None or END_MARK_NAME in request.fields):
             check_client(request.method, request.path, request.fields)
-        if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
-            return self._call_caught_up(request)
         if CLUSTER in request.fields:
             _refuse_other_cluster(request)
+        if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
+            return self._call_caught_up(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
@@ -377,12 +377,14 @@ class Route:
 
 def _refuse_other_cluster(request: Request) -> None:
     """Raise DatabaseDoesNotExist if a request is meant for a database of another cluster."""
-    if cluster_id_in(request.fields[CLUSTER]) == request.listener.server.state.topology_id.encode():
+    wanted_id = cluster_id_in(request.fields[CLUSTER]).decode("latin-1")
+    own_id = request.listener.server.state.cluster_id
+    if wanted_id == own_id:
         return
     name = request.text("name") if request.route.path == "/topology" else request.database_name
     if name:
         reason = "this address now belongs to another cluster. If that has replaced yours, open the database again."
-        raise DatabaseDoesNotExist(name, reason)
+        raise DatabaseDoesNotExist(name, explain_reformation(wanted_id, own_id, "open the database again") or reason)
 
 
 def _is_client_ahead(request: Request) -> bool:

@@ -67,7 +67,7 @@ def database(request: Request) -> Response:
     state.refuse_if_left()  # A client that hears of a missing database would ask no other node, or create it.
     if refusal := state.recovery.refusal(name):
         raise Unavailable(refusal)
-    cluster_id: dict[str, Any] = {"ClusterId": state.topology_id} if request.flag("cluster") else {}
+    cluster_id: dict[str, Any] = {"ClusterId": state.cluster_id} if request.flag("cluster") else {}
     if (shard_map := state.sharded.get(name)) is not None:
         topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
         if request.flag("identity"):

@@ -71,7 +71,7 @@ class RpcListener(Listener):
         self._identify()
 
     def _identify(self) -> None:
-        self.rpc.cluster_id = self.server.state.topology_id.encode()
+        self.rpc.cluster_id = self.server.state.cluster_id.encode()
 
     async def start(self, address: Address) -> None:
         accept_rpc: Accept

@@ -45,6 +45,7 @@ def write_at_leader(
     request: Request, instance: StrongInstance, rule: StrongRule, run: Handler, may_repeat: bool = False
 ) -> Reply:
     """Return the leader's response, or else run a write here by `rule`. With `may_repeat`, it may run twice."""
+    instance.refuse_during_recovery()
     target = find_target(request, instance.leader_tag)
     write = _Write(run, is_forwarded=target is not None)
     reply = at_leader(request, instance, target, lambda: rule(request, instance, write), may_repeat)

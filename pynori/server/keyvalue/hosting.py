@@ -235,7 +235,7 @@ class Hosting:
         """Tell the host which cluster it belongs to, and the histories of the shards."""
         state = self._around.state
         table = self._around.table
-        cluster = f"{state.topology_id}@{table.reformed_at}" if table.reformed_at else state.topology_id
+        cluster = f"{state.cluster_id}@{table.reformed_at}" if table.reformed_at else state.cluster_id
         self.host.identify(cluster, table.histories)
 
     def _wall_ms(self) -> int | None:

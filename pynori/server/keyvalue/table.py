@@ -90,7 +90,7 @@ class ShardTable:
 
         Before that, a node may still join another cluster and take its clients along.
         """
-        return "" if self.layout is None else str(self._table["identity"]["topology_id"])
+        return "" if self.layout is None else topology.cluster_id_of(self._table)
 
     @property
     def least_term(self) -> int:

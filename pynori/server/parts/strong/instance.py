@@ -208,11 +208,26 @@ class StrongInstance(Part, MemberHost):
             return position
         return max(position, head.last_number)
 
+    @property
+    def _is_frozen(self) -> bool:
+        return "survivor" in self._state.tables["cluster"].get(strong.group_key(self.sequence.group_number), ())
+
+    def refuse_during_recovery(self) -> None:
+        """Raise Unavailable while the log is frozen, until the survivor has begun a new one."""
+        if self._is_frozen:
+            raise Unavailable(f"nothing was read or written: {self._explain_recovery()}")
+
+    def _explain_recovery(self) -> str:
+        name = self._database.name
+        return f"database '{name}' is getting a new log, as after a re-forming or a recovery. Try again in a moment."
+
     def _explain_silence(self) -> str:
         state = self._state
         name = self._database.name
         if (voters := state.records.voters(name)) is None:
             return f"database '{name}' was deleted or converted before a majority responded"
+        if self._is_frozen or strong.sequence_of(state.records.shared(name)) != self.sequence:
+            return self._explain_recovery()
         silence = f"no majority of the nodes {', '.join(voters.tags)} responds to node {state.node_tag}"
         joining = f" Node {', '.join(voters.joining)} does not vote yet." if voters.joining else ""
         return f"{silence}, which the strong database '{name}' needs. See /health of those nodes.{joining}"
