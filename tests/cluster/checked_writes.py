@@ -7,8 +7,22 @@ import asyncio
 
 import pynori
 from pynori.api.records import ReceivedResult
-from pynori.http.batch.agreement import Agreement, Trial
+from pynori.cluster.model.compare_exchange import Basis
+from pynori.documents.locks import Holder, Lock
+from pynori.documents.trial import try_batch
+from pynori.http.batch.agreement import Agreement
 from pynori.http.handlers.cluster_batches import apply_here
+
+
+async def hold(opened, hold_id, trial, writes):
+    """Hold the documents of a batch that the writer accepts. Return the raft index and the versions for a basis."""
+
+    async def check():
+        versions = await opened.holds.read_versions(writes)
+        await try_batch(opened.database, trial)
+        return versions
+
+    return await opened.holds.take(hold_id, Lock(trial, holder=Holder.CLUSTER_TRANSACTION), check)
 
 
 async def commit_checked(node, transaction):
@@ -16,7 +30,7 @@ async def commit_checked(node, transaction):
     commands, checks = transaction.commands, transaction.checks or {}
     documents = [{"id": c.id, "document": c.body and bytes(c.body).decode(), "guard": None} for c in commands]
 
-    def make_trial():
+    async def attempt(hold_id):
         batch, writes = opened.database.batch(), {}
         for id, change_vector in checks.items():
             batch.check(id, change_vector)
@@ -27,15 +41,13 @@ async def commit_checked(node, transaction):
                 deletes.append(None)
             else:
                 batch.put(command.id, command.body, command.expected)
-        return Trial(batch, writes)
-
-    def propose(bases):
-        return node.state.transactions.propose_on(bases, "db", [], documents, "")
+        since, versions = await hold(opened, hold_id, batch, writes)
+        basis = Basis("db", opened.group_id, node.state.node_tag, since, [*checks, *writes], versions)
+        return await node.state.transactions.propose_on([basis], "db", [], documents, "")
 
     await node.state.driver.read_barrier()
     agreement = Agreement(node.server, opened, is_long=False)
-    agreed = agreement.commit_checked([*checks, *(command.id for command in commands)], make_trial, propose)
-    index, results = await apply_here(opened, agreed, documents)
+    index, results = await apply_here(opened, agreement.repeat_until_current(attempt), documents)
     await agreement.end_hold(index)
     return [
         ReceivedResult("PUT", command.id, result.change_vector)

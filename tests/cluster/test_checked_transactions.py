@@ -11,6 +11,7 @@ from pynori import errors
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.documents.locks import Holder, Lock
 from pynori.server.parts import holds
+from tests.cluster.checked_writes import hold
 from tests.cluster.cluster_of_nodes import run
 from tests.replication.test_links import content, database, pair
 from tests.waiting import until
@@ -48,7 +49,7 @@ def test_a_hold_whose_proposer_is_silent_ends_only_when_its_transaction_cannot_c
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since = (await opened.holds.take("forgotten", 0, trial, {"users/1": []})).since
+        since, _ = await hold(opened, "forgotten", trial, {"users/1": []})
         await database(a).put("users/1", b'{"by": "ordinary"}')
         basis = Basis("db", opened.group_id, "A", since, ["users/1"])
         documents = [{"id": "users/1", "document": json.dumps({"by": "late"}), "guard": None}]
@@ -67,7 +68,7 @@ def test_an_ordinary_write_is_refused_whole_while_a_hold_cannot_end(tmp_path, mo
         trial = database(a).batch()
         trial.check("users/1", "")
         await b.stop()
-        await a.server.databases.find("db").holds.take("in doubt", 0, trial, {})
+        await hold(a.server.databases.find("db"), "in doubt", trial, {})
         with pytest.raises(errors.Unavailable, match=r"cluster-wide transaction.*Nothing was written"):
             await database(a).put("users/1", b"{}")
         await database(a).put("users/2", b"{}")
@@ -103,7 +104,7 @@ def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_hav
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")
-        since = (await opened.holds.take("interrupted", 0, trial, {"users/1": []})).since
+        since, _ = await hold(opened, "interrupted", trial, {"users/1": []})
         await a.stop()
         await a.start()
         await a.server.databases.catch_up("db")

@@ -28,6 +28,7 @@ from pynori.cluster.model.compare_exchange import (
     Transaction,
     fit_in_row,
     read_transaction,
+    read_written_ids,
     transaction_index,
     transaction_place,
     value_place,
@@ -68,16 +69,19 @@ def _check_basis(view: View, basis: Basis) -> None:
     reported: dict[str, int] = view.get("transactions_applied", basis.group) or {}
     if reported.get(basis.node, 0) > basis.since:
         raise RaftConcurrency(f"node {basis.node} has gone on since it checked the documents")
-    later = _transactions_after(view, record, basis.since)
-    written = {key_of(command.id) for transaction in later for command in transaction.commands}
-    if written and not written.isdisjoint(map(key_of, basis.ids)):
+    written_ids = read_written_ids(_stored_after(view, record, basis.since))
+    if written_ids and not set(map(key_of, basis.ids)).isdisjoint(map(key_of, written_ids)):
         raise RaftConcurrency("another cluster-wide transaction has written one of the documents")
+
+
+def _stored_after(view: View, record: Record, index: int) -> list[bytes]:
+    """Return the stored transactions of a group after a raft index, in no particular order."""
+    return view.values_from(TRANSACTIONS, f"{group_id(record)}/", transaction_place(record, index + 1))
 
 
 def _transactions_after(view: View, record: Record, index: int) -> list[Transaction]:
     """Return the transactions of a group after a raft index, in their order."""
-    stored = view.values_from(TRANSACTIONS, f"{group_id(record)}/", transaction_place(record, index + 1))
-    return sorted(map(read_transaction, stored), key=lambda transaction: transaction.index)
+    return sorted(map(read_transaction, _stored_after(view, record, index)), key=lambda transaction: transaction.index)
 
 
 def transact(view: View, fields: Fields, index: int) -> None:

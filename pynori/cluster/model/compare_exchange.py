@@ -132,9 +132,26 @@ class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
     expires: int = 0
 
 
+class _CommandId(msgspec.Struct, gc=False):
+    id: str
+
+
+class _CommandIds(msgspec.Struct, gc=False):
+    """A `Transaction` of which only the ids are decoded."""
+
+    commands: list[_CommandId]
+
+
+_decode_command_ids = msgspec.json.Decoder(list[_CommandIds]).decode
 _decode_cell = msgspec.json.Decoder(Cell).decode
 _decode_cells = msgspec.json.Decoder(list[Cell]).decode
 read_transaction = msgspec.json.Decoder(Transaction).decode
+
+
+def read_written_ids(rows: Sequence[bytes]) -> list[str]:
+    """Return the ids that some stored transactions write, without decoding their documents."""
+    transactions = _decode_command_ids(b"[%b]" % b",".join(rows))
+    return [command.id for transaction in transactions for command in transaction.commands]
 
 
 def read_stored(data: bytes) -> StoredValue:

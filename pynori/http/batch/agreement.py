@@ -12,34 +12,24 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-import msgspec
 from pynori_core.documents import select_commands
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import Basis
-from pynori.documents.database import Batch
+from pynori.documents.locks import Holder, Lock
+from pynori.documents.trial import try_batch
 from pynori.errors import ConcurrencyError, OutcomeNotKnown, PynoriError, RaftConcurrency
 from pynori.http.batch.proposal import Proposal
-from pynori.http.batch.session_checks import Session, check_session
+from pynori.http.batch.session_checks import Check, Session, check_session
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
-from pynori.server.parts.holds import Check
 from pynori.server.server import Server
 
 Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
-
-
-@dataclass(frozen=True, slots=True)
-class Trial:
-    """The commands that the instance checks."""
-
-    batch: Batch
-    writes: Writes
 
 
 class Agreement:
@@ -52,26 +42,36 @@ class Agreement:
         self._is_long = is_long
         self._hold_id = ""
 
-    async def commit_checked(self, ids: list[str], make_trial: Callable[[], Trial], propose: Propose) -> int:
-        """Commit a transaction that the writer accepts, and return its raft index.
+    @property
+    def is_replicated(self) -> bool:
+        return len(self._server.state.records.instances(self._opened.name)) > 1
 
-        `ids` has the id of each command. The caller applies the transaction, and then calls `end_hold`.
+    async def commit_session(self, proposal: Proposal, is_guarded: bool, is_held: bool, propose: Propose) -> int:
+        """Commit the transaction of a cluster-wide session, and return its raft index. `end_hold` must follow.
+
+        With `is_held`, it is first checked under a full hold, which unique rules and `compare_versions` need.
+
+        Raises: ClusterTransactionConcurrency if another transaction has written a document since the session's load.
         """
 
-        async def hold() -> list[Basis]:
-            trial = await gil.run(self._is_long, make_trial)
-            return [self._basis(await self._hold(self._server.state.raft_index, trial), ids)]
+        async def check_and_propose(hold_id: str) -> int:
+            bases = [await self._hold(hold_id, proposal)] if is_held else []
+            writes = await gil.run(self._is_long, partial(_writes_of, proposal.documents)) if self.is_replicated else {}
+            session = Session(writes, proposal.unguarded if is_guarded else {}, is_guarded)
+            if session.writes or session.unguarded:
+                check = await check_session(self._opened, hold_id if writes and not is_held else "", session)
+                bases.append(self._basis(check, list(session.unguarded), has_precedence=True))
+            return await propose(bases)
 
-        return await self._propose_until_current(hold, propose)
+        return await self.repeat_until_current(check_and_propose)
 
-    async def _propose_until_current(self, hold: Callable[[], Awaitable[list[Basis]]], propose: Propose) -> int:
-        """Hold the documents and propose the transaction, again while the cluster finds a basis outdated."""
+    async def repeat_until_current(self, attempt: Callable[[str], Awaitable[int]]) -> int:
+        """Call `attempt` with an id for its hold, again while the cluster finds a basis outdated."""
         for _ in range(limits.UPDATE_TRIES_MAX):
             # With an id of its own, the timer of an earlier attempt cannot end this one's hold.
             self._hold_id = self._server.rand.random_bytes(16).hex()
-            bases = await hold()
             try:
-                return await propose(bases)
+                return await attempt(self._hold_id)
             except OutcomeNotKnown:
                 raise  # the hold ends by itself
             except PynoriError as error:
@@ -80,58 +80,35 @@ class Agreement:
                     raise
         raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
 
-    async def _hold(self, index: int, trial: Trial) -> Check:
-        """Hold all documents for a transaction with a new unique value, since any of them could take that meanwhile."""
-        holds = self._opened.holds
-        unique = self._opened.unique
-        if not (unique.has_one_writer and unique.apply_to(trial.batch)):
-            return await holds.take(self._hold_id, index, trial.batch, trial.writes)
-        copy = await gil.run(self._is_long, partial(select_commands, trial.batch, list(range(len(trial.batch)))))
-        check = await holds.take(self._hold_id, index, copy, trial.writes)
-        if not holds.takes_unique_value(self._hold_id):
-            return check
-        holds.release(self._hold_id)
-        return await holds.take(self._hold_id, index, trial.batch, trial.writes, locks_all=True)
-
     async def end_hold(self, index: int) -> None:
         """Release the hold. `index` is the transaction's raft index, or 0 if it was not committed."""
         with suppress(PynoriError):  # A hold also ends by itself.
             await self._opened.holds.end(self._hold_id, index)
 
-    @property
-    def is_replicated(self) -> bool:
-        return len(self._server.state.records.instances(self._opened.name)) > 1
+    async def _hold(self, id: str, proposal: Proposal) -> Basis:
+        """Hold and check the documents. A new unique value needs a hold of all, since any could take it meanwhile."""
+        holds = self._opened.holds
+        check = partial(self._check_held, proposal)
+        since, takes_unique_value = await holds.take(id, Lock(proposal.trial, holder=Holder.CLUSTER_TRANSACTION), check)
+        if takes_unique_value and self._opened.unique.has_one_writer:
+            holds.release(id)
+            since, _ = await holds.take(id, Lock.of_all(Holder.CLUSTER_TRANSACTION), check)
+        return self._basis(Check(since), [write["id"] for write in proposal.documents])
 
-    async def commit_session(self, proposal: Proposal, is_guarded: bool, is_held: bool, propose: Propose) -> int:
-        """Commit the transaction of a cluster-wide session, and return its raft index. `end_hold` must follow.
+    async def _check_held(self, proposal: Proposal) -> bool:
+        """Raise the error that refuses a transaction, or return whether it gives a document a new unique value.
 
-        With `is_held`, the writer first tries it under a full hold, which unique rules and `compare_versions` need.
-
-        Raises: ClusterTransactionConcurrency if another transaction has written a document since the session's load.
+        A trial costs more than the write, so it is left out if the writer can have no reason to refuse the batch.
         """
-
-        def make_trial() -> Trial:
-            return Trial(select_commands(proposal.trial, list(range(len(proposal.documents)))), {})
-
-        async def check_and_propose(holds: Sequence[Basis]) -> int:
-            if proposal.compare_versions is not None:
-                await gil.run(self._is_long, proposal.compare_versions)
-            bases = [msgspec.structs.replace(basis, versions=None) for basis in holds]
-            writes = await gil.run(self._is_long, partial(_writes_of, proposal.documents)) if self.is_replicated else {}
-            session = Session(writes, proposal.unguarded if is_guarded else {}, is_guarded)
-            if session.writes or session.unguarded:
-                hold_id = self._hold_id if writes and not is_held else ""
-                check = await check_session(self._opened, hold_id, session)
-                bases.append(self._basis(check, list(session.unguarded), has_precedence=True))
-            return await propose(bases)
-
-        async def hold_nothing() -> list[Basis]:
-            return []
-
-        if is_held:
-            ids = [write["id"] for write in proposal.documents]
-            return await self.commit_checked(ids, make_trial, check_and_propose)
-        return await self._propose_until_current(hold_nothing, check_and_propose)
+        database = self._opened.database
+        batch = proposal.trial
+        keeps_collections = False
+        if proposal.compare_versions is not None:
+            keeps_collections = await gil.run(self._is_long, proposal.compare_versions)
+        if keeps_collections and not database.admission.growth_refused and not self._opened.unique.apply_to(batch):
+            return False
+        copy = await gil.run(self._is_long, partial(select_commands, batch, list(range(len(batch)))))
+        return await try_batch(database, copy)
 
     def _basis(self, check: Check, ids: list[str], has_precedence: bool = False) -> Basis:
         opened = self._opened

@@ -298,3 +298,19 @@ def loaded_vector(document: bytes) -> str | None:
         return msgspec.json.decode(document, type=Loaded).metadata.change_vector
     except msgspec.ValidationError:
         return None  # it has no metadata that could say so
+
+
+class _CollectionMetadata(msgspec.Struct):
+    collection: str | None = msgspec.field(default=None, name="@collection")
+
+
+class _InCollection(msgspec.Struct):
+    metadata: _CollectionMetadata = msgspec.field(default_factory=_CollectionMetadata, name="@metadata")
+
+
+def named_collection(document: bytes) -> str | None:
+    """Return the collection that a document's metadata names, if that is a string."""
+    try:
+        return msgspec.json.decode(document, type=_InCollection).metadata.collection
+    except msgspec.ValidationError:
+        return None

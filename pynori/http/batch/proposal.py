@@ -43,8 +43,7 @@ class Proposal:
         self._separator = separator
         # This batch is never written. Adding each command to it catches invalid ones before the cluster agrees.
         self.trial = database.batch()
-        # If set, it is called while the documents are held, and raises if one is not the version that was loaded.
-        self.compare_versions: Callable[[], None] | None = None
+        self.compare_versions: Callable[[], bool] | None = None  # see `expect_versions`
 
     def put(self, id: str, document: bytes, seen: Sequence[str | None]) -> None:
         """Add the write of a document. An empty id gets a GUID. `seen` has the change vectors that the client sent."""
@@ -82,17 +81,17 @@ class Proposal:
         loaded[id] = vector
         return index
 
-    def expect_guards(self, index_of: Callable[[str], int]) -> None:
-        """Expect these guards instead of those that the change vectors name. The caller compares the versions."""
-        loaded = self.unguarded | self._guarded
+    def expect_versions(self, compare: Callable[[], bool]) -> None:
+        """Have `compare` decide instead of the guards, which are then only written.
+
+        It is called while the documents are held, and raises an error if one is not the version that was loaded. It
+        returns whether it is sure that no put changes the collection of a document.
+        """
+        self.compare_versions = compare
         self.unguarded = {}
         self._guarded = {}
         for write in self.documents:
-            if write["guard"] is not None:
-                id = write["id"]
-                write["guard"] = index_of(id)
-                if id in loaded:
-                    (self._guarded if write["guard"] else self.unguarded)[id] = loaded[id]
+            write["guard"] = None
 
     def drop_missing_guards(self, violations: Sequence[Mapping[str, Any]]) -> bool:
         """Treat the documents whose guards do not exist as unguarded, and return whether no other violation remains.

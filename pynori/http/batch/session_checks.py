@@ -21,7 +21,6 @@ from pynori.errors import ClusterTransactionConcurrency, LimitExceeded
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.checked_versions import Writes
-from pynori.server.parts.holds import Check
 from pynori.server.parts.loaded_versions import find_outdated
 
 
@@ -31,6 +30,13 @@ class Session(msgspec.Struct, frozen=True):
     writes: Writes  # empty if the group has no other instance
     unguarded: dict[str, str]  # by id, the change vector with which the client has read a document without a guard
     is_guarded: bool  # whether the transaction checks and writes guards
+
+
+class Check(msgspec.Struct, frozen=True):
+    """What an instance reports when it has accepted a transaction."""
+
+    since: int  # It had applied all transactions up to this raft index.
+    versions: CheckedVersions | None = None
 
 
 async def check_session(opened: OpenDatabase, hold_id: str, session: Session) -> Check:

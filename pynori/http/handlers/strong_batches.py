@@ -21,7 +21,7 @@ from pynori.cluster.state.pending_commits import encode_condition
 from pynori.documents import receipts
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.guards import Guards
-from pynori.documents.patch import CheckCommand
+from pynori.documents.patch import CheckCommand, is_outside
 from pynori.documents.receipts import Receipt
 from pynori.documents.view import key
 from pynori.documents.wire import counts_of
@@ -38,7 +38,7 @@ from pynori.errors import (
     UnknownOutcome,
     with_our_errors,
 )
-from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, loaded_vector
+from pynori.http.batch.commands import CheckReads, Delete, Put, ValueCommand, loaded_vector, named_collection
 from pynori.http.batch.planning import ParsedBatch
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
@@ -81,46 +81,50 @@ async def post_without_log(request: Request, parsed: ParsedBatch) -> Response:
     """Commit a session in a database that needs no log because it has one copy, or that has been strong.
 
     The commits of a log change no guards, and guards notice no ordinary write. So the loaded versions are compared with
-    the stored ones while the documents are held. The guards are read before that, and the cluster refuses the
-    transaction if another session has changed one of them since.
+    the stored ones while the documents are held. The cluster refuses the transaction if another one has written one of
+    them since.
     """
     writes = [command for command in parsed.commands if isinstance(command, Put | Delete)]
     if not writes or request.flag("disableatomicdocumentwrites"):
         return await cluster_batches.post(request, parsed.commands)
     opened = request.open_database()
-    state = request.server.state
-    is_long = cluster_batches.is_long_request(request)
     if not opened.holds.has_all_documents:  # It may lack the receipt of this very batch.
         raise Unavailable(f"node {opened.database.node_tag} does not have all documents of '{opened.name}' yet")
-
-    def present_guard(id: str) -> int:
-        with suppress(CompareExchangeKeyTooBig):
-            if (guard := state.compare_exchange.get(opened.name, GUARD_PREFIX + id)) is not None:
-                return guard.index
-        return 0
-
     proposal = await cluster_batches.admit(request, parsed.commands)
-    await state.driver.read_barrier()
-    await gil.run(is_long, partial(proposal.expect_guards, present_guard))
-    ids = [document["id"] for document in proposal.documents]
-    proposal.compare_versions = partial(_compare_versions, opened.database, ids, writes)
+    await request.server.state.driver.read_barrier()
+    compare = partial(_compare_versions, opened.database, proposal.documents, writes)
+    await gil.run(cluster_batches.is_long_request(request), partial(proposal.expect_versions, compare))
     return await cluster_batches.commit(request, parsed.commands, proposal)
 
 
 @with_our_errors
-def _compare_versions(database: Database, ids: list[str], writes: list[Put | Delete]) -> None:
-    """Raise ClusterTransactionConcurrency if a document is not the version which its first write has loaded."""
+def _compare_versions(database: Database, documents: list[dict[str, Any]], writes: list[Put | Delete]) -> bool:
+    """Raise ClusterTransactionConcurrency if a document is not the version which its first write has loaded.
+
+    Return whether it is certain that no put changes a collection. `documents` has the complete id of each write.
+    """
     written_keys: set[bytes] = set()
-    for id, command in zip(ids, writes, strict=True):
-        if key(id) not in written_keys and (loaded := _loaded_version(command)) is not None:
+    keeps_collections = True
+    for document, command in zip(documents, writes, strict=True):
+        id = document["id"]
+        if key(id) in written_keys:
+            keeps_collections = False
+        elif (loaded := _loaded_version(command)) is not None:
             head = database.head(id)
-            stored = "" if head is None else head.change_vector
-            if counts_of(stored) != counts_of(loaded):
-                reason = f"document '{id}' has the change vector '{stored}', but the session expects '{loaded}'"
-                if not stored:
-                    reason = f"document '{id}' was deleted after it had been loaded, or has never been in this database"
-                raise _violation(id, loaded, stored, reason)
+            _require_version(id, loaded, "" if head is None else head.change_vector)
+            if head is not None and isinstance(command, Put):
+                keeps_collections &= not is_outside(named_collection(command.body()) or "@empty", head.collection)
         written_keys.add(key(id))
+    return keeps_collections
+
+
+def _require_version(id: str, loaded: str, stored: str) -> None:
+    if stored == loaded or counts_of(stored) == counts_of(loaded):
+        return
+    reason = f"document '{id}' has the change vector '{stored}', but the session expects '{loaded}'"
+    if not stored:
+        reason = f"document '{id}' was deleted after it had been loaded, or has never been in this database"
+    raise _violation(id, loaded, stored, reason)
 
 
 class _StrongBatch:

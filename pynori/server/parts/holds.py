@@ -1,8 +1,9 @@
 """Keeps the documents of a cluster-wide transaction unchanged on one instance, from its check until it is applied.
 
-Before a transaction is proposed to the cluster, an instance checks it by having the writer execute it and roll it back.
-The proposal then carries a `Basis`: the ids of the checked documents, and the raft index up to which the instance had
-applied transactions at the time. It also describes the checked versions (`checked_versions.py`).
+Before a transaction is proposed to the cluster, an instance locks its documents, lets the earlier writes finish, and
+checks it. The proposal then carries a `Basis`: the ids of the checked documents, and the raft index up to which the
+instance had applied transactions at the time. In a group of several instances it also describes the checked versions
+(`checked_versions.py`).
 
 **Invariant:** a checked transaction replaces only the versions that it was checked against. A write that another
 instance has accepted meanwhile is concurrent, and becomes a conflict.
@@ -19,7 +20,7 @@ Holds are kept in memory. A flag on disk, the *note*, says only whether there ma
 start, all documents are locked until the cluster refuses the earlier bases and the transactions that it had accepted
 are applied.
 
-A session's hold is lighter (`take_for_session`). It has no trial and no note, and simply expires, so that sessions
+A session's hold is lighter (`take_for_session`). It is shared, has no note, and simply expires, so that sessions
 never keep an instance without a quorum from taking ordinary writes. The invariant does not need it. It only spares this
 instance's own writes from a conflict with the session.
 """
@@ -27,13 +28,12 @@ instance's own writes from a conflict with the session.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
-import msgspec
 from pynori_core.documents import key_of
 
 from pynori import limits
@@ -41,7 +41,6 @@ from pynori.cluster.model.compare_exchange import CheckedVersions
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, Database
 from pynori.documents.locks import Holder, Lock
-from pynori.documents.trial import try_batch
 from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.runtime.scheduling import gil
@@ -53,12 +52,7 @@ PROPOSER_SILENCE_S: Final = 2.0  # If the proposer has not ended a hold by then,
 IDLE_S: Final = 5.0  # The note on disk is erased after this long without a hold.
 NOTE: Final = "holds"  # a position of the database: 1 while it may have holds
 
-
-class Check(msgspec.Struct, frozen=True):
-    """What an instance reports when it has accepted a transaction."""
-
-    since: int  # It had applied all transactions up to this raft index.
-    versions: CheckedVersions | None = None
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +62,6 @@ class _Hold:
     lock: Lock
     since: int
     timer: asyncio.TimerHandle
-    takes_unique_value: bool
 
 
 class Holds(Part):
@@ -88,6 +81,7 @@ class Holds(Part):
         self._is_complete = is_complete
         self._held: dict[str, _Hold] = {}
         self._taking_count = 0
+        self._next_settling: asyncio.Task[int] | None = None  # of `_settle`, until it has started
         self._noted: asyncio.Future[Any] | None = None  # the write of NOTE, unless that has been erased since
         self._idle_timer: asyncio.TimerHandle | None = None
         self._tasks = Tasks()
@@ -129,20 +123,20 @@ class Holds(Part):
         await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
         return index
 
-    async def take(self, id: str, index: int, trial: Batch, writes: Writes, locks_all: bool = False) -> Check:
-        """Lock the documents of the batch `trial` under the hold `id`, and check that the writer would accept it.
+    async def take(self, id: str, lock: Lock, check: Callable[[], Awaitable[Result]]) -> tuple[int, Result]:
+        """Take a lock under the hold `id`, and call `check` when the earlier writes and transactions are stored.
 
-        The transactions up to the raft index `index` are applied first. If the writer refuses the batch, its error is
-        raised and nothing is held. With `locks_all`, the hold covers every document.
+        Return the raft index for the basis, and the result of `check`. If that raises an error, nothing is held.
         """
-        holder = Holder.CLUSTER_TRANSACTION
-        lock = Lock.of_all(holder) if locks_all else Lock(trial, holder=holder)
         await self._database.locks.acquire(lock)
         self._taking_count += 1
         try:
-            since = await self.catch_up(index)
-            versions = await self.read_versions(writes)
-            takes_unique_value = await try_batch(self._database, trial)
+            if self._next_settling is None:
+                self._next_settling = asyncio.create_task(self._settle())
+            settled_index = await asyncio.shield(self._next_settling)
+            # A later transaction may be applied by now. Its report would make the cluster refuse an older basis.
+            since = max(settled_index, self._transactions.last_applied)
+            result = await check()
             await self._note()
         except BaseException:
             self._database.locks.release(lock)
@@ -150,8 +144,17 @@ class Holds(Part):
         finally:
             self._taking_count -= 1
         timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self._start_revoking, id)
-        self._held[id] = _Hold(lock, since, timer, takes_unique_value)
-        return Check(since, versions)
+        self._held[id] = _Hold(lock, since, timer)
+        return since, result
+
+    async def _settle(self) -> int:
+        """Wait for the batches that the writer has now, and then return the result of `catch_up`.
+
+        One call serves all holds that have taken their locks before it starts, and no later one.
+        """
+        self._next_settling = None
+        await self._database.finish_writes()
+        return await self.catch_up(0)
 
     async def take_for_session(self, id: str, document_ids: Collection[str]) -> None:
         """Make ordinary writes of some documents wait until the hold `id` is ended, or expires."""
@@ -159,19 +162,14 @@ class Holds(Part):
         lock = await gil.run(is_long, partial(Lock.of_keys, map(key_of, document_ids), Holder.SESSION))
         await self._database.locks.acquire(lock)
         timer = asyncio.get_running_loop().call_later(PROPOSER_SILENCE_S, self.release, id)
-        self._held[id] = _Hold(lock, 0, timer, takes_unique_value=False)
-
-    def takes_unique_value(self, id: str) -> bool:
-        """Return whether the transaction of a hold that was just taken gives a document a new unique value."""
-        return self._held[id].takes_unique_value
+        self._held[id] = _Hold(lock, 0, timer)
 
     async def read_versions(self, writes: Writes, sets_guards: bool = True) -> CheckedVersions:
         """Return the versions of locked documents, including the writes that were submitted before the lock.
 
-        They are read before the trial. A version that replication brings later thus counts as concurrent.
+        A version that replication brings later counts as concurrent.
         """
-        if writes:
-            await self._database.finish_writes()
+        await self._database.finish_writes()
         # A write that sets no guard must not take over the `TRXN` entry of another document through the common vector.
         applied = self._transactions.applied_vector if sets_guards else self._transactions.applied_commands
         read = partial(read_versions, self._database, writes, applied)
