@@ -5,13 +5,15 @@ from unittest import mock
 import pytest
 
 from pynori.cluster.model import sharding
+from pynori.http.sharding.query_parts import QueryParts
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.sharding.resharding import NotReady
 from pynori.sharding.strong import fences
 from pynori.sharding.strong.conditions import Conditions
-from pynori.sharding.strong.notes import LOCKS
+from pynori.sharding.strong.notes import LOCKS, AgreedNotes
 from pynori.sharding.strong.participant import Participant
-from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster, simulated_logs
+from tests.robustness.simulation.queries import simulated_queries
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster, simulated_logs
 from tests.sharding.databases import put
 from tests.sharding.test_strong_batches import FAILOVER_S, A, B, C, leftovers, stopping_before
 from tests.strong.clusters import STRONG
@@ -76,6 +78,22 @@ def test_a_cancelled_division_keeps_all_or_nothing_of_an_interrupted_batch(clust
     cluster.wait(FAILOVER_S)
     assert stored_halves(db) == halves
     assert stored_halves(db, "things/2") == [True, True]
+
+
+@pytest.mark.parametrize("step", [(AgreedNotes, "catch_up"), (QueryParts, "_plan")])
+def test_a_query_that_meets_the_cancellation_of_a_division_is_served(cluster, step):
+    db = create(cluster, 3)
+    db.ask("POST", "/bulk_docs", {"Commands": [put(DOCUMENT_ID, {})]})
+    divide(cluster, db)
+    with simulated_queries():
+        with stopping_before(cluster, *step) as released:
+            request = cluster.request("POST", f"/databases/{NAME}/queries", {"Query": "from @all_docs"})
+            query = cluster.nodes[A].run("query", request)
+        db.ask("POST", "/admin/resharding/cancel", name=NAME)
+        cluster.wait(1)
+        released.append(True)
+        advance_until(cluster, query.done)
+    assert query.exception() is None
 
 
 def test_a_member_that_has_not_heard_of_the_division_lifts_no_lock(cluster):

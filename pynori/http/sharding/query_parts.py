@@ -40,6 +40,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+from pynori.server.sharding.isolation import instance_of
 from pynori.server.sharding.leases import Lease
 from pynori.sharding.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
 from pynori.sharding.queries.members import (
@@ -136,8 +137,7 @@ class QueryParts:
         self, opened: OpenDatabase, request: QueryRequest, known: Shares, wants_ids: bool, new_index: NewIndex
     ) -> Sequence[Any] | Streamed:
         planned = await self._plan(opened, request, new_index)
-        instance = opened.shard.instance
-        assert instance is not None
+        instance = instance_of(opened)
         instance.admit()  # it may have waited for its index
         run_series = partial(call_for_series, instance.shards, request)
         part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series, request.moment_id)

@@ -19,6 +19,7 @@ from pynori.http.handlers.revision_administration import Reverts, reverts_of
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.server.base.bodies import TEXTS, typed
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.isolation import instance_of
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Shards, together
 
@@ -76,8 +77,7 @@ async def revert_documents(orchestrator: Orchestrator) -> Response:
 
 
 async def serve_revert(opened: OpenDatabase, *reverts: object) -> None:
-    assert opened.shard.instance is not None
-    shards = opened.shard.instance.shards
+    shards = instance_of(opened).shards
     plan = partial(_joined_plan, shards, msgspec.convert(reverts, Reverts))
     await revision_upkeep.write_revert(opened.database, partial(shards.retrying, plan))
 

@@ -122,7 +122,7 @@ class ShardCalls:
         instance = opened.shard.instance
         given = (opened, input, *arguments) if takes_input else (opened, *arguments)
         if needs is _SERVING and instance is not None and instance.shard.has_log:
-            return _run_after_barrier(instance, partial(handler, *given))
+            return _run_after_barrier(opened, instance, partial(handler, *given))
         return handler(*given)
 
     async def serve_here(
@@ -137,8 +137,10 @@ class ShardCalls:
         return _as_sent(result)
 
 
-async def _run_after_barrier(instance: ShardInstance, run: Callable[[], Any]) -> Any:
+async def _run_after_barrier(opened: OpenDatabase, instance: ShardInstance, run: Callable[[], Any]) -> Any:
     await instance.notes.catch_up()
+    if opened.shard.instance is not instance:  # Its division was cancelled meanwhile.
+        raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     instance.admit()
     result = run()
     return await result if inspect.isawaitable(result) else result

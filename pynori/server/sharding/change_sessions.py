@@ -32,6 +32,7 @@ from pynori.runtime.net.calls import Items, Streamed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.changes.feed import Topic, operation_message
+from pynori.server.sharding.isolation import instance_of
 
 if TYPE_CHECKING:
     from pynori.server.sharding.service import ShardingService
@@ -77,8 +78,7 @@ def watch(opened: OpenDatabase, commands: Items, topics: list[Topic], positions:
 
 
 def _buckets_of(opened: OpenDatabase) -> Buckets:
-    assert opened.shard.instance is not None
-    return opened.shard.instance.shard.buckets
+    return instance_of(opened).shard.buckets
 
 
 class _Backlog:

@@ -114,8 +114,7 @@ async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
     await adopt_vector(opened, vector)
     await opened.indexes.reconcile()
     await opened.indexes.wait_for_save(opened.database.last_etag, None, (), wait_s)
-    instance = opened.shard.instance
-    assert instance is not None
+    instance = instance_of(opened)
     if vector and any(source.number == ORIGINAL for source in instance.shards.map.sources):
         _refuse_loads_across_buckets(opened)
 
