@@ -189,7 +189,8 @@ def resume_voting(url: str, dry_run: bool) -> None:
     that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
     other nodes first: the shards continue with the keys that those have. Exits with 8 if shards may have lost writes.
 
-    A former member that was removed, or whose data directory is empty, becomes a new server by this.
+    A node that has started without a majority serves its databases with one copy after this. A former member that was
+    removed, or whose data directory is empty, becomes a new server. That is refused while its cluster calls it.
     """
     with server_at(url) as client:
         if dry_run:

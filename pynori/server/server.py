@@ -292,7 +292,7 @@ class Server:
 
     def _add_cluster_service(self) -> None:
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
-        self.claim = Claim(self.state, self.clock, folder, serves_keys=self.settings.rpc_addr is not None)
+        self.claim = Claim(self.state, self.state.recovery.doubt, self.clock, folder)
         self.state.records.register_creation_check(self.claim.refuse_own_cluster)
         self.cluster = ClusterService(self.state, self.settings.compare_exchange_expiry_seconds, self.claim)
 
@@ -378,6 +378,7 @@ class Server:
                 await state.found()  # settings that name the node ask for a cluster
             server = cls(settings, clock, rand, directory, state, tls, ring, on_demand)
             await server.addresses.refuse_to_be_a_copy(server.url)
+            await server.claim.load()
             await server.databases.open_all()
         except BaseException as error:
             if state is not None:

@@ -17,7 +17,10 @@ class LocalNode(Protocol):
     driver: Driver  # runs Raft; it is replaced after a failed write, and when the node joins or leaves a cluster
     tables: Tables  # the small tables of the cluster's state
     url: str  # where it is reached, or "" until it listens
-    was_removed: bool  # whether it was removed from its cluster since its start, and has joined no other
+
+    @property
+    def has_left(self) -> bool:
+        """Whether it is passive because it was removed from a cluster."""
 
     @property
     def topology_id(self) -> str:

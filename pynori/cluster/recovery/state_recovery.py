@@ -4,7 +4,7 @@ At the start, the verdict decides whether the recovery guard of Raft begins (`co
 runs, this module passes the hellos of its peers to that guard, ends it when a running node vouches, and leaves the
 evidence for the next start.
 
-Invariant: the folder is not marked as current while the guard or the doubt lasts. A restart therefore ends neither.
+Invariant: the folder is not marked as current while the guard or a suspicion lasts. A restart ends neither.
 """
 
 from __future__ import annotations
@@ -79,6 +79,7 @@ class StateRecovery:
         self.only_voter = OnlyVoterCheck(node, folder)
         self.doubt = Doubt(node, self.only_voter)
         self.doubt.listen(self._mark_folder_if_confirmed)
+        self._was_suspect = False  # whether the folder's mark may say "old" because of the doubt
         self.copy_hold = CopyHold(folder)
         self.absences = Absences(node)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
@@ -114,8 +115,10 @@ class StateRecovery:
         self.only_voter.load()
         await self.copy_hold.start(self.origin is Origin.COPIED and self._has_tasks(), driver.membership.members())
 
-        if driver.is_alone and self._age is FileAge.OLD and self.only_voter.has_had_peers:
-            self.doubt.begin()
+        if not driver.is_alone:
+            self.doubt.begin(has_sign=self._age is FileAge.OLD)
+        elif self._age is FileAge.OLD and self.only_voter.has_had_peers:
+            self.doubt.begin(has_sign=True)
         is_accepted = self._age is FileAge.REBOOTED and self._trusts_power_cuts
         if driver.is_alone or is_accepted or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -127,7 +130,6 @@ class StateRecovery:
             self.record_guard_change()
         else:
             driver.guard.begin_for_old_files()
-            self.doubt.begin()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
 
     def _has_tasks(self) -> bool:
@@ -161,7 +163,7 @@ class StateRecovery:
         """Log that the guard has found a rollback or has ended, and record that in the folder's mark."""
         guard = self._node.driver.guard
         if guard.is_active:
-            self.doubt.begin()
+            self.doubt.begin(has_sign=True)
             log.warn(
                 "cluster", "this node's files were rolled back to an old copy; it does not vote until it catches up"
             )
@@ -177,10 +179,12 @@ class StateRecovery:
     @property
     def _is_unconfirmed(self) -> bool:
         """A guard may end before the entries that it has waited for are applied, so the doubt counts too."""
-        return self._node.driver.guard.is_active or self.doubt.is_pending
+        return self._node.driver.guard.is_active or self.doubt.suspects_files
 
     def _mark_folder_if_confirmed(self) -> None:
-        if not self._is_unconfirmed and not self.doubt.refusal():
+        self._was_suspect |= self.doubt.suspects_files
+        if self._was_suspect and not self._is_unconfirmed and not self.only_voter.refusal:
+            self._was_suspect = False
             self._tasks.start("mark of the cluster's state", self.mark_folder())
 
     async def mark_folder(self) -> None:

@@ -132,7 +132,7 @@ class ClusterState(Replica):
         self.disk_hangs = False  # whether the disk that holds this state hangs
         self.has_lost_files = False  # whether this state's files were lost while they were open
         self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
-        self.not_handed_over: list[str] = []  # the databases of several nodes that it still served at its removal
+        self.not_handed_over: list[str] = []  # the databases that it still served at its removal
         self._removed_tag = ""  # the tag that this node had before it was removed
         self._is_moving = False  # the driver is being replaced: the node joins, leaves or recovers
 
@@ -410,7 +410,7 @@ class ClusterState(Replica):
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
         self.was_removed = True
         self._removed_tag = self.node_tag
-        self.not_handed_over = [name for name in self.records.names() if self._shares(name)]
+        self.not_handed_over = [name for name in self.records.names() if self._takes_writes(name)]
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id, "was_member": True}
         await self._become(node, Membership(frozenset((node_id,))), index=1, keeps_copy=True)
@@ -424,11 +424,9 @@ class ClusterState(Replica):
         if self.was_removed and self.is_passive and unless_tag != self._removed_tag:
             raise OutcomeNotKnown("this node was removed from its cluster meanwhile. Ask one of the members.")
 
-    def _shares(self, name: str) -> bool:
-        """Return whether this node takes writes to a database that other nodes have too."""
+    def _takes_writes(self, name: str) -> bool:
         group = self.records.topology(name)
-        is_here = self.node_tag in group.instances and not group.is_retired(self.node_tag)
-        return is_here and len(group.instances) > 1
+        return self.node_tag in group.instances and not group.is_retired(self.node_tag)
 
     async def _become(self, node: dict[str, Any], membership: Membership, index: int, keeps_copy: bool = False) -> None:
         """Discard the cluster's state, and start again with a new node identity and membership."""

@@ -89,6 +89,9 @@ class Nodes:
         Raises: InvalidArgument, OperationFailed when it cannot join, ChannelClosed when it cannot be reached, NoLeader.
         """
         state = self._state
+        doubt = state.recovery.doubt
+        if doubt.suspects_files and doubt.needs_operator:  # The new node would confirm whatever this one tells it.
+            raise OperationFailed(doubt.refusal())
         await state.found()
         current = state.topology
         topology_id = state.topology_id

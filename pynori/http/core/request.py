@@ -197,6 +197,23 @@ class Route:
             _refuse_other_cluster(request)
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
+        if request.listener.server.databases.is_held:
+            return self._call_held(request)
+        return self._dispatch(request)
+
+    def _call_held(self, request: Request) -> Reply:
+        """Serve a request on a node that its cluster has yet to confirm. Raises Unavailable."""
+        doubt = request.listener.server.state.recovery.doubt
+        if self.path.startswith("/admin/databases") and self.method != "GET" and doubt.needs_operator:
+            raise Unavailable(doubt.refusal())
+        name = _database_of(request)
+        return self._call_confirmed(request, name) if name else self._dispatch(request)
+
+    async def _call_confirmed(self, request: Request, database_name: str) -> Answer:
+        await request.server.databases.wait_for_confirmation(database_name)
+        return await settle(self._dispatch(request))
+
+    def _dispatch(self, request: Request) -> Reply:
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
@@ -375,14 +392,18 @@ class Route:
         request.require(self.permission)
 
 
+def _database_of(request: Request) -> str:
+    """Return the name of the database that a request uses or whose topology it asks for, or ""."""
+    return request.text("name") if request.route.path == "/topology" else request.database_name
+
+
 def _refuse_other_cluster(request: Request) -> None:
     """Raise DatabaseDoesNotExist if a request is meant for a database of another cluster."""
     wanted_id = cluster_id_in(request.fields[CLUSTER]).decode("latin-1")
     own_id = request.listener.server.state.cluster_id
     if wanted_id == own_id:
         return
-    name = request.text("name") if request.route.path == "/topology" else request.database_name
-    if name:
+    if name := _database_of(request):
         reason = "this address now belongs to another cluster. If that has replaced yours, open the database again."
         raise DatabaseDoesNotExist(name, explain_reformation(wanted_id, own_id, "open the database again") or reason)
 
@@ -394,7 +415,7 @@ def _is_client_ahead(request: Request) -> bool:
         return False
     listener = request.listener
     # RavenDB's clients take any topology after a failure, so they must not be given an older one.
-    name = request.text("name") if request.route.path == "/topology" else request.database_name
+    name = _database_of(request)
     key = to_lower(name)
     records = listener.server.state.records
     if known_etag > listener.topology_etag(name) and records.has(key):

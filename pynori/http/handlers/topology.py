@@ -184,9 +184,9 @@ async def demote_node(request: Request) -> Response:
 async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
-    was_abstaining = server.strong.host is not None and server.strong.host.is_guarded_after_reboot
+    was_abstaining = await server.claim.dismiss()
+    was_abstaining |= server.strong.host is not None and server.strong.host.is_guarded_after_reboot
     was_abstaining |= server.state.recovery.resume_voting()  # before the shards, which need a cluster with a leader
-    was_abstaining |= server.claim.forget_membership()
     if server.state.has_left:
         await server.state.found_on_purpose()
         return json_response({"WasAbstaining": True, "IsNewServer": True})

@@ -32,6 +32,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import (
     AlreadyExists,
+    DatabaseLoadFailure,
     InvalidArgument,
     NotSupportedInSharding,
     OperationFailed,
@@ -113,6 +114,17 @@ class Databases(OpenDatabases):
         names = self._state.records.names()
         return list(dict.fromkeys(map(sharding.plain_name, names))) if self._state.sharded.maps else names
 
+    @property
+    def is_held(self) -> bool:
+        """Whether databases may be closed because this node is not confirmed, or has only just been."""
+        return self._instances.is_held
+
+    async def wait_for_confirmation(self, name: str) -> None:
+        """Wait until this node may act on its record of a database. Raises DatabaseLoadFailure with the cause."""
+        await self._instances.wait_for_confirmation(name)
+        if refusal := self._state.recovery.doubt.refusal(name):
+            raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {refusal}")
+
     def problems(self) -> list[Problem]:
         return super().problems() + self.keys.problems() + self._instances.problems() + self.files.copies.problems()
 
@@ -193,6 +205,7 @@ class Databases(OpenDatabases):
             await asyncio.to_thread(checked_schemas, schemas)  # A first check may wait for a child process.
         record = {**checked_record(given), **checked_tasks(given)}
         check_tasks_on_shards(record)
+        await self._state.recovery.doubt.ask_cluster()
         if self.is_closing:
             raise Unavailable("the server is stopping")
         if refusal := self._state.recovery.refusal(name):

@@ -47,12 +47,16 @@ class Instances:
         self._files = databases.files
         self._state = state
         self._tasks = Tasks()
+        self._opening = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
+        self._on_demand: bool | None = None  # see `open_all`; None before that opens any database
+        self._confirmed_openings = 0  # runs of `_open_confirmed` that are under way
+        self.is_held = bool(state.recovery.doubt.refusal())  # whether databases may be closed because of the doubt
         self._unfinished_keys: set[str] = set()  # lower-case names for which `follow` has not come to its end
         self._with_unsent_writes: set[str] = (
             set()
         )  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
-        state.recovery.doubt.listen(self._follow_all_records)
+        state.recovery.doubt.listen(self._follow_doubt)
         state.recovery.incarnations.on_superseded = self._follow_all_records
 
     # ------------------------------------------------------------ what the cluster has decided
@@ -80,6 +84,43 @@ class Instances:
 
     def _follow_all_records(self) -> None:
         self._state_changed({("records", key) for key in self._state.tables["records"]})
+
+    def _follow_doubt(self) -> None:
+        """Close the databases that this node must not serve, or open them now that it is confirmed."""
+        if self._state.recovery.doubt.refusal():
+            self.is_held = True
+            if self._on_demand is not None:
+                self._follow_all_records()
+        elif self._on_demand is None:
+            self.is_held = False
+        elif self.is_held and not self._databases.is_closing:
+            self._confirmed_openings += 1
+            self._tasks.start("databases of the confirmed node", self._open_confirmed(self._choose_preloaded()))
+
+    async def _open_confirmed(self, names: list[str]) -> None:
+        async def open_one(name: str) -> None:
+            async with self._opening:
+                await self.follow(to_lower(name))
+
+        try:
+            await asyncio.gather(*map(open_one, filter(self._is_closed, names)))
+        finally:
+            self._confirmed_openings -= 1
+            self.is_held = bool(self._confirmed_openings or self._state.recovery.doubt.refusal())
+
+    def _is_closed(self, name: str) -> bool:
+        return self._databases.look_up(to_lower(name)) == (None, None)
+
+    async def wait_for_confirmation(self, name: str) -> None:
+        """Wait until this node is confirmed and has opened a database or its shards, unless it has no majority."""
+        doubt = self._state.recovery.doubt
+        if doubt.refusal(name):
+            await doubt.ask_cluster()
+        shard_map = self._state.sharded.get(name)
+        for key in map(to_lower, [name] if shard_map is None else [group.name for group in shard_map.groups]):
+            is_due = self.is_wanted(key) and self._is_closed(key) and key not in self._databases.unloaded
+            if is_due and not strong.is_multi_master(self._state.records.shared(key)):  # Those wait for each other.
+                await asyncio.shield(self._tasks.start(f"record of {key}", self.follow(key)))
 
     def _apply_transactions(self, transaction_key: str) -> None:
         """Have a database apply a new cluster-wide transaction, whose key in the cluster's state is `transaction_key`.
@@ -303,10 +344,9 @@ class Instances:
         self._files.migrate_folder_names()
         elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
         self._with_unsent_writes.update(filter(self._files.has_unsent_writes, elsewhere))
-        gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
 
         async def open_one(name: str) -> None:
-            async with gate:
+            async with self._opening:
                 if await self._files.copies.may_wait(name, self._files.path(name)):
                     self._tasks.start(f"record of {name}", self.follow(to_lower(name)))  # this node has to listen first
                 elif self._state.files.deleted_here(name) is None:
@@ -314,13 +354,17 @@ class Instances:
                         if self.is_wanted(name) and self._databases.look_up(to_lower(name))[0] is None:
                             await self.open(name)
 
+        self._on_demand = on_demand
+        await asyncio.gather(*map(open_one, self._choose_preloaded()))
+
+    def _choose_preloaded(self) -> list[str]:
+        """Return the databases to open now, and leave the other wanted ones unloaded."""
         names = [name for name in self._state.records.names() if self.is_wanted(name)]
-        if on_demand and len(names) > limits.DATABASES_PRELOADED_MAX:
+        if self._on_demand and len(names) > limits.DATABASES_PRELOADED_MAX:
             for name in names:
-                is_untouched = self._databases.look_up(to_lower(name)) == (None, None)
-                if is_untouched and not self._databases.has_turn(name) and not self.stays_loaded(name):
+                if self._is_closed(name) and not self._databases.has_turn(name) and not self.stays_loaded(name):
                     self._databases.leave_unloaded(name)
-        await asyncio.gather(*(open_one(name) for name in names if to_lower(name) not in self._databases.unloaded))
+        return [name for name in names if to_lower(name) not in self._databases.unloaded]
 
     def look_at_notes(self) -> None:
         """Retry the updates of notes that failed because the cluster had no leader."""

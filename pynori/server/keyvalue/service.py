@@ -5,7 +5,7 @@ which runs this node's replicas of the shards (`hosting.py`), and *registers* it
 From then on it serves keys. A background loop reopens the host when it is outdated or has failed, and tells it about
 the free disk space.
 
-`_obstacle` lists the conditions under which the node must not serve.
+`_obstacle` lists the conditions under which the host stays closed. `Doubt` decides whether an open one serves.
 """
 
 from __future__ import annotations
@@ -106,13 +106,19 @@ class KvService(Service):
         """Return the open host. Raises Unavailable, with the reason, if this node cannot serve keys."""
         if self._hosting is None or not self._serves.is_set():
             problem = self._failure or self._refusal
-            reason = self._obstacle() or (problem.text if problem else "this node is starting")
+            reason = self._state.recovery.doubt.refusal() or self._obstacle()
+            reason = reason or (problem.text if problem else "this node is starting")
             raise Unavailable(f"the key-value service is not available: {reason}")
         return self._hosting
 
     async def wait_until_serving(self, timeout_ms: float) -> None:
         """Wait up to `timeout_ms` for this node to serve, as while it joins its cluster. A timeout raises nothing."""
-        await _wait_for_event(self._serves, timeout_ms)
+        doubt = self._state.recovery.doubt
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_ms / 1_000):
+                await doubt.ask_cluster()
+                if not doubt.refusal():
+                    await self._serves.wait()
 
     def ready_host(self) -> Host | None:
         """Return the host if a call can begin at once."""
@@ -194,6 +200,7 @@ class KvService(Service):
 
     async def accept_files(self) -> str:
         """Record that shards may lose writes, and resume voting. Return a warning, or an empty string."""
+        await self._keep_hosting()  # The same command may just have ended the doubt that kept them closed.
         if (hosting := self._hosting) is None:
             return _NOT_OPEN if self._is_behind else ""
         warning = await hosting.recovery.accept_files()
@@ -266,28 +273,26 @@ class KvService(Service):
     def _update_serving(self) -> None:
         hosting = self._hosting
         serves = hosting is not None and not hosting.is_outdated and hosting.node_id in self.table.nodes
-        if serves and not self._obstacle():
+        if serves and not self._obstacle() and not self._state.recovery.doubt.refusal():
             self._serves.set()
         else:
             self._serves.clear()
 
     def _obstacle(self) -> str:
-        """Return why this node must not serve keys, or "" if it may."""
+        """Return why this node must not open its shards, or "" if it may. They vote before the node is confirmed."""
         state = self._state
-        if refusal := state.recovery.doubt.refusal():
-            return refusal
+        doubt = state.recovery.doubt
+        if doubt.suspects_files or doubt.needs_operator:
+            return doubt.refusal()
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
         if state.recovery.is_older_than_cluster:
             return _OLDER_THAN_CLUSTER
-        # As a cluster of one, it would tell the clients of its former cluster that no key exists.
-        if self._claim.holds:
-            return CLAIMED
         if self._has_former_files and state.driver.is_alone and self.table.layout is None:
             return _HAS_LEFT
         if state.driver.node_id in self.table.nodes:
             return ""
-        if state.was_removed or state.has_left:
+        if state.has_left:
             return "this node was removed from its cluster"
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"

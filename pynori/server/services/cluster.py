@@ -53,7 +53,6 @@ class ClusterService(Service):
             raise
 
     async def open(self) -> None:
-        await self._claim.load()
         self._state.listen_to_nodes(self._claim.note_membership)
 
     async def run(self) -> None:
@@ -88,7 +87,7 @@ class ClusterService(Service):
                     log.warn("cluster", f"expired compare-exchange values stay until the next sweep: {error}")
 
     def is_ready(self) -> bool:
-        return not self._has_lost_its_state()
+        return not self._claim.holds
 
     def problems(self) -> list[Problem]:
         driver = self._state.driver
@@ -97,10 +96,10 @@ class ClusterService(Service):
             advice = "Free disk space; the node then recovers." if lacks_space(driver.failure) else "Restart the node."
             text = f"the cluster's state cannot be changed on this node: {driver.failure}"
             problems.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
-        if self._has_lost_its_state():
+        if self._claim.holds:
             text = "a cluster counts this node as a member, but it lacks the state of that cluster"
             problems.append(Problem("lost-state", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
-        if self._state.was_removed and self._state.is_passive and (names := self._state.not_handed_over):
+        if self._state.has_left and (names := self._state.not_handed_over):
             text = (
                 f"this node was removed without a hand-over, and may have the only copy of writes to {', '.join(names)}"
             )
@@ -131,9 +130,6 @@ class ClusterService(Service):
             )
             for node_id, tag in self._state.naming.names.ambiguous.items()
         ]
-
-    def _has_lost_its_state(self) -> bool:
-        return self._claim.holds and not self._state.tables["records"]
 
     def _clock_problems(self, failed: list[str]) -> list[Problem]:
         if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):

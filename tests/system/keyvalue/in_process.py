@@ -59,12 +59,14 @@ class Node(cluster_of_nodes.Node):
         return self.server.kv
 
     async def put(self, values: dict[bytes, bytes], ttl_ms: int = 0) -> None:
+        await self.state.recovery.doubt.ask_cluster()
         store = self.kv.store
         puts = (outcome_of(lambda done, item=item: store.put(*item, done, 30_000, ttl_ms)) for item in values.items())
         await asyncio.gather(*puts)
 
     async def get(self, keys: Collection[bytes]) -> dict[bytes, bytes]:
         """Return the values of those keys that exist."""
+        await self.state.recovery.doubt.ask_cluster()
         store = self.kv.store
         results = await asyncio.gather(
             *(outcome_of(lambda done, key=key: store.get(key, done, 30_000)) for key in keys)
@@ -117,7 +119,14 @@ class Cluster(cluster_of_nodes.Cluster):
         return node
 
     async def start(self, *nodes: Node) -> None:
+        """Start nodes. If that gives their cluster a majority, wait for their confirmation, as a request would."""
         self.nodes += await asyncio.gather(*(node.start() for node in nodes))
+        states = [node.state for node in self.nodes if not node.is_stopped]
+        voting_ids = {state.driver.node_id for state in states if state.can_vote}
+        for state in states:
+            voters = state.driver.membership.voters
+            if state.can_vote and 2 * len(voters & voting_ids) > len(voters):
+                await state.recovery.doubt.ask_cluster()
 
     async def add(self, **settings: Any) -> Node:
         await self.start(node := self.new(**settings))

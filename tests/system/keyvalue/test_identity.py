@@ -1,7 +1,6 @@
 """Clients, versions and resume tokens of one cluster are not taken for those of another."""
 
 import asyncio
-import math
 import shutil
 import sys
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pynori.backup.destinations import Folder
-from pynori.errors import HistoryGone, NodesNotReachable, OperationFailed, Unavailable, VersionMismatch
+from pynori.errors import HistoryGone, NodesNotReachable, Unavailable, VersionMismatch
 from pynori.keyvalue.tokens import Tokens
 from pynori.kv import aconnect, shard_of
 from pynori.rpc.names import fencing_token
@@ -232,16 +231,15 @@ def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path
         marker = first.directory / "Shards" / "claimed"
         await until(marker.exists)
         await asyncio.gather(*(cluster.stop(node) for node in others))
-        first.server.claim._dialled_ms = -math.inf  # as after a long silence
         for _ in range(2):
             assert "shards-claimed" in first.problems() and not first.kv.is_ready()
             with pytest.raises(Unavailable, match="may have lost its data directory"):
                 await first.get(KEYS)
             await cluster.stop(first)
             await cluster.start(first)
-        await cluster.stop(first)
-        marker.unlink()
-        await cluster.start(first)
+        await first.ask("POST", "/admin/cluster/resume-voting")
+        await until(first.kv.is_ready)
+        assert not marker.exists()
         assert await first.get(KEYS) == {}
 
     run(tmp_path, steps)
@@ -258,7 +256,7 @@ def test_an_emptied_member_that_no_peer_reaches_acknowledges_nothing(tmp_path: P
             assert {"lost-state", "shards-claimed"} <= set(emptied.problems())
             with pytest.raises(Unavailable, match="may have lost its data directory"):
                 await emptied.put(KEYS)
-            with pytest.raises(OperationFailed, match="resume-voting"):
+            with pytest.raises(Unavailable, match="resume-voting"):
                 await emptied.server.databases.create({"DatabaseName": "db"}, 1)
             await cluster.stop(emptied)
         await cluster.start(emptied)
@@ -298,9 +296,9 @@ def test_an_emptied_member_without_keys_founds_no_cluster(tmp_path: Path, is_rep
         await asyncio.gather(*(cluster.stop(node) for node in (first, *others)))
         await cluster.start(first)
         assert "lost-state" in first.problems()
-        with pytest.raises(OperationFailed, match="Shards/claimed"):
+        with pytest.raises(Unavailable, match="lost its data directory"):
             await first.server.databases.create({"DatabaseName": "db"}, 1)
-        with pytest.raises(Refused, match="Shards/claimed"):
+        with pytest.raises(Refused, match="lost its data directory"):
             await first.ask("PUT", f"/admin/cluster/node?url={others[0].server.url}")
         if is_replaced:
             await cluster.start(*others)
@@ -308,9 +306,7 @@ def test_an_emptied_member_without_keys_founds_no_cluster(tmp_path: Path, is_rep
             await others[0].ask("POST", f"/admin/cluster/node/replace?nodeTag=A&url={first.server.url}")
             await until(lambda: not marker.exists() and len(first.state.driver.membership.voters) == 3)
         else:
-            await cluster.stop(first)
-            marker.unlink()
-            await cluster.start(first)
+            await first.ask("POST", "/admin/cluster/resume-voting")
         await first.server.databases.create({"DatabaseName": "db"}, 1)
         assert "lost-state" not in first.problems()
 

@@ -1,0 +1,131 @@
+"""A node that returns acknowledges nothing on its own word, since its cluster may have decided otherwise."""
+
+import shutil
+import socket
+
+import pytest
+
+from pynori.cluster.recovery.claims import member_mark
+from tests.servers import RestartableServer, stop_all
+from tests.sharding.databases import Endpoint, Refused, running_cluster
+from tests.strong.test_disasters import health_of, run_command
+from tests.waiting import wait_until
+
+UNCONFIRMED = b"has not reached a majority of its cluster since it started"
+CLAIMED = b"another cluster counts this node as a member"
+
+
+def write(node, name, id="things/1"):
+    return Endpoint(node.url).send("PUT", f"/databases/{name}/docs", {}, id=id)
+
+
+def write_key(node):
+    return Endpoint(node.url).send("PUT", "/kv/key", {})
+
+
+def create(node, name):
+    return Endpoint(node.url).send("PUT", "/admin/databases", {"DatabaseName": name}, name=name)
+
+
+def test_a_restarted_node_waits_for_its_cluster_before_it_serves_an_only_copy(tmp_path):
+    with running_cluster(tmp_path, 3, "--rpc-addr", "127.0.0.1:0") as cluster:
+        *others, node = cluster.nodes
+        for name, *options in (["Kept"], ["Gone"], ["Sharded", "--shards", "1"], ["Free", "--consistency", "eventual"]):
+            run_command("database", "create", name, *options, "--node", "C", "--url", node.url)
+        wait_until(lambda: write_key(node).status == 200)
+        node.kill()
+        wait_until(lambda: others[0].ask("GET", "/cluster/topology")["Leader"] in ("A", "B"))
+        run_command("database", "delete", "Gone", "--yes", "--url", others[0].url)
+        for other in others:
+            other.kill()
+
+        node.start()
+        for response in (*(write(node, name) for name in ("Kept", "Gone", "Sharded")), write_key(node)):
+            assert response.status == 503 and UNCONFIRMED in response.body
+        assert write(node, "Free").status == 201
+        assert "databases with one copy are closed" in health_of(node)
+
+        for other in others:
+            other.start()
+        wait_until(lambda: node.ask("GET", "/cluster/topology")["Leader"])
+        assert write(node, "Gone").status == 503
+        wait_until(lambda: write(node, "Kept").status == 201)
+
+        for member in cluster.nodes:
+            member.kill()
+        node.start()
+        assert node.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+        assert write(node, "Kept").status == 201, "It waits until the database is open."
+
+        node.kill()
+        for other in others:
+            other.start()
+        wait_until(lambda: others[0].ask("GET", "/cluster/topology")["Leader"])
+        run_command("cluster", "remove", "C", "--force", "--yes", "--url", others[0].url)
+        node.start()
+        assert write(node, "Kept").status == 503
+        wait_until(lambda: "may have the only copy of writes" in health_of(node))
+
+
+def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster):
+    node, *others = own_cluster.nodes
+    for member in own_cluster.nodes:
+        member.kill()
+    node.directory = node.directory.with_suffix(".mistyped")
+    member_mark(node.url).note(0)  # as after a reboot
+    node.start()
+    assert create(node, "Shop").status == write(node, "Shop").status == 201
+
+    others[0].start()
+    wait_until(lambda: CLAIMED in write(node, "Shop").body)
+    assert "lacks the state of that cluster" in health_of(node)
+    with pytest.raises(Refused, match="calls this node as its member"):
+        Endpoint(node.url).ask("POST", "/admin/cluster/resume-voting")
+    assert CLAIMED in write(node, "Shop").body
+
+    wait_until((node.directory / "Shards" / "claimed").exists)
+    others[0].kill()
+    node.kill()
+    node.start()
+    assert CLAIMED in write(node, "Shop").body
+    assert node.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+    assert Endpoint(node.url).send("GET", "/databases/Shop/docs", id="things/1").status == 200
+    for other in others:
+        other.start()
+
+
+@pytest.fixture
+def fixed_url():
+    """Yield a free address whose port the system does not give out by itself."""
+    for port in range(9_000, 10_000):
+        url = f"http://127.0.0.77:{port}"
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.77", port)) and not member_mark(url).read():
+                break
+    yield url
+    member_mark(url).note(0)
+
+
+def test_the_machine_knows_a_member_by_its_address_whatever_its_directory(tmp_path, fixed_url):
+    node, peer = (RestartableServer(tmp_path / name) for name in "ab")
+    node.url = fixed_url
+    try:
+        node.start().ask("PUT", f"/admin/cluster/node?url={peer.start().url}")
+        wait_until(lambda: len(peer.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2)
+        peer.kill()
+        node.kill()
+        node.directory = tmp_path / "mistyped"
+        node.start()
+        assert CLAIMED in create(node, "Shop").body
+
+        peer.start()
+        wait_until((node.directory / "Shards" / "claimed").exists)
+        peer.kill()
+        node.kill()
+        shutil.rmtree(node.directory)
+        node.start()
+        assert CLAIMED in create(node, "Shop").body, "The call of a peer does not make the machine forget."
+        assert node.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+        assert create(node, "Shop").status == 201
+    finally:
+        stop_all([node, peer])
