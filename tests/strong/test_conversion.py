@@ -174,13 +174,16 @@ def test_a_sequence_does_not_begin_on_the_files_of_a_minority(tuned):
 def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_cluster, tmp_path):
     last = own_cluster.nodes[2]
     shrunk, whole = (own_cluster.create(0, 3) for _ in range(2))
+    pair = own_cluster.create(0, 2, Topology={"Members": ["A", "C"]})
     lone = own_cluster.create(0, 1, Topology={"Members": ["C"]})
     for database in (whole, lone):
         database.through(last).store({"things/1": {"version": 1}})
     last.kill()
     shutil.copytree(last.directory, tmp_path / "image")
-    removal = {"DatabaseNames": [shrunk.name], "FromNodes": ["C"], "HardDelete": True}
+    removal = {"DatabaseNames": [shrunk.name, pair.name], "FromNodes": ["C"], "HardDelete": True}
     shrunk.server.ask("DELETE", "/admin/databases", removal)
+    with pytest.raises(Refused, match="node C may still take writes"):
+        ask_for(pair, "Strong")
     ask_for(shrunk, "Strong")
     wait_for_reason(shrunk, "node C may still take writes")
     last.start()

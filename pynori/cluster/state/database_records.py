@@ -14,6 +14,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
+from pynori.cluster.state.held_names import HeldNames
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
 from pynori.letters import to_lower
@@ -162,6 +163,8 @@ class DatabaseRecords:
                     record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
                 if is_shard(record) and earlier_mode != strong.EVENTUAL:
                     strong.refuse_eventual_shards(record)
+                if earlier_mode == strong.EVENTUAL != strong.setting_of(record) and len(records.instances(record)) == 1:
+                    await HeldNames(self._replica).wait_for_conversion(name)  # No conversion follows that would wait.
                 fields = {"name": name, "record": record, "expected_index": expected_index}
                 try:
                     index, _ = await self._replica.driver.propose("database.update", fields)
