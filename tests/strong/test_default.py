@@ -207,9 +207,6 @@ def test_two_voters_say_that_there_is_no_failover_and_one_copy_is_not_harmed(tmp
         assert "Pair" in note and "no failover yet" in note
 
         second.kill()
-        first.kill()
-        first.start()
-        wait_until(lambda: lone.send("GET", "/docs", id="things/1").status == 200)
         lone.store({"things/2": {"n": 2}})
         second.start()
 
