@@ -24,6 +24,8 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 
 _RETRY_S: Final = 0.1
+_STARTING_S: Final = 60.0  # For so long after this node, the others may be starting too.
+_CONNECTING_S: Final = 2.0  # for a node that has just begun to listen
 _NOT_CONFIRMED: Final = "this node has not reached a majority of its cluster since it started"
 _MAY_BE_OLD: Final = "this node's files may be an old copy, and it has not caught up with its cluster yet"
 _ADVICE: Final = "Start a majority of the cluster. To go on without, run: pynori cluster resume-voting"
@@ -42,6 +44,7 @@ class Doubt:
         self._only_voter = only_voter
         self._doubted_id = 0  # A node that leaves its cluster takes another raft id, and has a new state.
         self._has_sign = False
+        self._began_at = 0.0  # by the clock of the event loop
         self._tasks = Tasks()
         self._is_closed = False
         self._begin_count = 0  # A read barrier confirms nothing if the doubt has begun again meanwhile.
@@ -111,6 +114,7 @@ class Doubt:
         """Stop serving, because the node has started, or because there is a sign that its files are old."""
         self._has_sign = has_sign or self.suspects_files
         self._doubted_id = self._node.driver.node_id
+        self._began_at = asyncio.get_running_loop().time()
         self._begin_count += 1
         if not self._is_closed:
             self._tasks.start("confirmation of this node", self._keep_asking(self._begin_count))
@@ -132,6 +136,22 @@ class Doubt:
             await self._node.driver.read_barrier()
             if begin_count == self._begin_count:
                 self.end()
+
+    async def wait(self) -> None:
+        """Do what `ask_cluster` does. Soon after the start, also wait for nodes to connect and to elect a leader."""
+        now = asyncio.get_running_loop().time
+        asked_at = now()
+        await self.ask_cluster()
+        while self.is_pending and not self.needs_operator and asked_at - self._began_at < _STARTING_S:
+            if now() - asked_at > (self._node.driver.operation_s if self._reaches_majority() else _CONNECTING_S):
+                return
+            await asyncio.sleep(_RETRY_S)
+
+    def _reaches_majority(self) -> bool:
+        driver = self._node.driver
+        voters = driver.membership.voters
+        reached = [voter for voter in voters if voter == driver.node_id or driver.transport.calls_from(voter)]
+        return 2 * len(reached) > len(voters)
 
     def end(self) -> bool:
         """Serve again, and return whether this node was waiting."""

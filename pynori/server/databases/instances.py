@@ -115,7 +115,7 @@ class Instances:
         """Wait until this node is confirmed and has opened a database or its shards, unless it has no majority."""
         doubt = self._state.recovery.doubt
         if doubt.refusal(name):
-            await doubt.ask_cluster()
+            await doubt.wait()
         shard_map = self._state.sharded.get(name)
         for key in map(to_lower, [name] if shard_map is None else [group.name for group in shard_map.groups]):
             is_due = self.is_wanted(key) and self._is_closed(key) and key not in self._databases.unloaded
