@@ -118,6 +118,7 @@ class Listener:
         self.find = router.find
         self.limits = limits
         self.unloaded: Collection[str] = ()
+        self.is_held: Callable[[], bool] = lambda: False
         self.sharded: Mapping[str, ShardMap] = {}
         self.converted: Collection[str] = ()
         self.strong_groups: Collection[int] = ()
@@ -475,6 +476,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
+    listener.is_held = server.databases.is_held
     listener.sharded = server.state.sharded.maps
     listener.converted = server.strong.converted
     listener.strong_groups = server.strong.table.entries

@@ -197,7 +197,7 @@ class Route:
             _refuse_other_cluster(request)
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
-        if request.listener.server.databases.is_held:
+        if request.listener.is_held():
             return self._call_held(request)
         return self._dispatch(request)
 
@@ -467,6 +467,7 @@ class RequestListener(Protocol):
     server: Server
     routes: tuple[Route, ...]
     unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
+    is_held: Callable[[], bool]  # whether a request may have to wait for the node's confirmation
     sharded: Mapping[str, ShardMap]  # by the lower-case names of sharded databases, and of their shards
     strong_groups: Collection[int]  # empty until the cluster has its first strong database
     converted: Collection[str]  # the lower-case names of the databases whose consistency has begun to change here

@@ -114,9 +114,8 @@ class Databases(OpenDatabases):
         names = self._state.records.names()
         return list(dict.fromkeys(map(sharding.plain_name, names))) if self._state.sharded.maps else names
 
-    @property
     def is_held(self) -> bool:
-        """Whether databases may be closed because this node is not confirmed, or has only just been."""
+        """Return whether databases may be closed because this node is not confirmed, or has only just been."""
         return self._instances.is_held
 
     async def wait_for_confirmation(self, name: str) -> None:
