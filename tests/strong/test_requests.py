@@ -140,7 +140,8 @@ def test_a_schema_holds_on_every_node_when_its_request_returns(views):
     for number, view in enumerate(views):
         validators = {"Things": {"Schema": f'{{"required": ["field{number}"]}}'}}
         view.ask("POST", "/admin/schema-validation/config", {"ValidatorsPerCollection": validators})
-        with pytest.raises(Refused, match=f"field{number}"):
+        # A member that learns of its first schema only while the write waits refuses it without validating it.
+        with pytest.raises(Refused, match=f"field{number}" if number else "field0|a schema was just added"):
             views[number - 1].ask(
                 "POST", "/bulk_docs", {"Commands": [put("things/1", {})]}, waitForIndexesTimeout="00:00:30"
             )
