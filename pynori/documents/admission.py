@@ -1,7 +1,7 @@
 """Decides whether a write may go to a database's writer now, has to wait, or is refused, and then submits it.
 
 A write is refused while the disk is full, the database is at its size limit, or its files would not keep the write. It
-waits while a transaction has precedence over it, one of its documents is locked, or its schema validation takes time. It
+waits while a transaction has precedence over it, one of its documents is locked, or its validation takes time. It
 is passed to the other shards if they hold some of its documents. Later writes may overtake one that waits.
 
 A write is *accepted* (`is_accepted`) if the cluster or another instance has already stored it. Refusing it here would
