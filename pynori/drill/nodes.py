@@ -13,7 +13,6 @@ from random import Random
 from typing import Any
 
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
-from pynori.cluster.recovery.claims import member_mark
 from pynori.drill.launcher import LaunchedServer, find_damage
 from pynori.drill.relays import Relays
 from pynori.errors import OperationFailed
@@ -61,11 +60,8 @@ class Nodes:
         """
         for port in Random().sample(range(10_000, 32_000), 100):
             self._port = port
-            nodes = (*self.members, self.spare, self.clone)
-            if any(member_mark(str(self.address(node, offset))).read() for node in nodes for offset in range(3)):
-                continue  # The machine would take a new node there for a member that has lost its directory.
             try:
-                for node in nodes:
+                for node in (*self.members, self.spare, self.clone):
                     for offset in range(3):
                         require_free(self.address(node, offset))
             except OSError:

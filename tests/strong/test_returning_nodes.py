@@ -1,11 +1,11 @@
 """A node that returns acknowledges nothing on its own word, since its cluster may have decided otherwise."""
 
 import shutil
-import socket
 
 import pytest
 
 from pynori.cluster.recovery.claims import member_mark
+from tests.ports import free_port
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import health_of, run_command
@@ -72,7 +72,6 @@ def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster)
     for member in own_cluster.nodes:
         member.kill()
     node.directory = node.directory.with_suffix(".mistyped")
-    member_mark(node.url).note(0)  # as after a reboot
     node.start()
     assert create(node, "Shop").status == write(node, "Shop").status == 201
 
@@ -94,27 +93,22 @@ def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster)
         other.start()
 
 
-@pytest.fixture
-def fixed_url():
-    """Yield a free address whose port the system does not give out by itself."""
-    for port in range(9_000, 10_000):
-        url = f"http://127.0.0.77:{port}"
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.77", port)) and not member_mark(url).read():
-                break
-    yield url
-    member_mark(url).note(0)
+@pytest.mark.parametrize(("host", "is_known"), [("192.0.2.1", True), ("db1.example", True), ("127.0.0.1", False)])
+def test_the_machine_knows_a_member_by_its_address_alone_unless_that_is_loopback(tmp_path, host, is_known):
+    url = f"http://{host}:{free_port()}"
+    member_mark(url, tmp_path / "data").note(7)
+    assert member_mark(url, tmp_path / "data").read() == 7
+    assert (member_mark(url, tmp_path / "mistyped").read() == 7) == is_known
 
 
-def test_the_machine_knows_a_member_by_its_address_whatever_its_directory(tmp_path, fixed_url):
+def test_the_machine_remembers_an_emptied_member_until_an_operator_dismisses_that(tmp_path):
     node, peer = (RestartableServer(tmp_path / name) for name in "ab")
-    node.url = fixed_url
     try:
         node.start().ask("PUT", f"/admin/cluster/node?url={peer.start().url}")
         wait_until(lambda: len(peer.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2)
         peer.kill()
         node.kill()
-        node.directory = tmp_path / "mistyped"
+        shutil.rmtree(node.directory)
         node.start()
         assert CLAIMED in create(node, "Shop").body
 

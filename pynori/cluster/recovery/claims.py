@@ -17,8 +17,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import os
-import zlib
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -30,6 +28,7 @@ from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import OperationFailed
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.net.address import is_loopback
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock
 
@@ -41,7 +40,6 @@ CLAIM_ADVICE = (
     "if that still exists, and run: pynori cluster resume-voting"
 )
 _MISSED_DIALS_MAX = 3  # A cluster that has let this many of its longest retry pauses pass has stopped dialling.
-_FIRST_EPHEMERAL_PORT = 32_768  # The system gives these to any program, so they alone identify no member.
 
 
 class Claim:
@@ -96,25 +94,15 @@ class Claim:
             self._is_claimed_by_machine = False
         if self._directory is not None and node.url:
             mark = member_mark(node.url, self._directory)
-            own_mark = zlib.crc32(os.fsencode(self._directory.absolute())) << 32 | node.driver.node_id % 2**32
             if not node.driver.is_alone:
-                mark.note(own_mark)
+                mark.note(node.driver.node_id)
             elif former_mark := mark.read():
-                self._is_claimed_by_machine |= self._may_be_emptied and self._replaces(former_mark, own_mark)
+                # A re-formed node keeps its raft id.
+                self._is_claimed_by_machine |= self._may_be_emptied and former_mark != node.driver.node_id
                 if not self.holds:
                     mark.note(0)
             self._may_be_emptied = False
         self._review()
-
-    def _replaces(self, former_mark: int, own_mark: int) -> bool:
-        """Return whether this node has taken the place of another. A re-formed node keeps its raft id.
-
-        A mark is a checksum of the directory's path, followed by 32 bits of the raft id.
-        """
-        former_path, former_id = divmod(former_mark, 2**32)
-        own_path, own_id = divmod(own_mark, 2**32)
-        has_fixed_port = (urlsplit(self._node.url).port or 0) < _FIRST_EPHEMERAL_PORT
-        return former_id != own_id and (has_fixed_port or former_path == own_path)
 
     def _review(self) -> None:
         if self._was_dialled != self._is_stored:
@@ -169,9 +157,12 @@ class Claim:
                     await asyncio.to_thread(_store_claim, self._directory / _FILE_NAME, self._is_stored)
 
 
-def member_mark(url: str, folder: Path = Path()) -> HighWater:
-    """Return the mark by which the machine of `folder` remembers a member of a cluster at an address. 0 is none."""
-    return HighWater(folder, f"member at {url}", is_for_all_copies=True)
+def member_mark(url: str, folder: Path) -> HighWater:
+    """Return the mark in which this machine keeps the raft id of the member at an address, or 0.
+
+    One server after another uses a loopback address, in tests and tutorials. There the folder must be the same too.
+    """
+    return HighWater(folder, f"member at {url}", is_for_all_copies=not is_loopback(urlsplit(url).hostname or ""))
 
 
 def _store_claim(path: Path, is_claimed: bool) -> None:
