@@ -1,7 +1,7 @@
 """Decides whether a write may go to a database's writer now, has to wait, or is refused, and then submits it.
 
 A write is refused while the disk is full, the database is at its size limit, or its files would not keep the write. It
-waits while a transaction has precedence over it, one of its documents is locked, or its validation takes time. It
+waits while a transaction has precedence over it, one of its documents is locked, or a slow schema validation runs. It
 is passed to the other shards if they hold some of its documents. Later writes may overtake one that waits.
 
 A write is *accepted* (`is_accepted`) if the cluster or another instance has already stored it. Refusing it here would
@@ -56,7 +56,6 @@ class AdmittingDatabase(Protocol):
     precedence: PrecedenceQueue
     neighbours: Neighbours | None
     unique_rules: tuple[UniqueRule, ...]
-    read_barrier: Callable[[], Awaitable[None]] | None  # of a strong database
 
     def head(self, id: str) -> StoredDocument | None: ...
 
@@ -187,25 +186,16 @@ class WriteAdmission:
 
     async def validate(self, batch: Batch) -> None:
         """Raise SchemaViolation if a document of the batch does not fit its schema. Nothing is written."""
-        if self._schemas is not None and batch.grows and self._database.read_barrier is not None:
-            await self._database.read_barrier()  # A commit that this member lacks may bring other schemas.
-        if self._schemas is None:
-            return
-        if self._schemas.is_quick(batch):
-            self._schemas.validate(batch)
-        else:
+        if self._schemas is not None and not self.validate_if_quick(batch):
             await self._schemas.validate_in_background(batch)
 
     def validate_if_quick(self, batch: Batch) -> bool:
-        """As `validate`, but return False without a check if that would have to wait."""
+        """As `validate`, but return False without a check if that would take long."""
         if self._schemas is None:
             return True
-        if is_quick := self._is_validation_quick(self._schemas, batch):
+        if is_quick := self._schemas.is_quick(batch):
             self._schemas.validate(batch)
         return is_quick
-
-    def _is_validation_quick(self, schemas: Schemas, batch: Batch) -> bool:
-        return (self._database.read_barrier is None or not batch.grows) and schemas.is_quick(batch)
 
     @property
     def has_schemas(self) -> bool:
@@ -255,7 +245,7 @@ class WriteAdmission:
         self.check_writable()
         if self._is_held_back(batch, is_accepted):
             return self._submit_held_back(batch, is_accepted, skips_validation)
-        if self._schemas is not None and not skips_validation and not self._is_validation_quick(self._schemas, batch):
+        if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit(batch, is_accepted))
         return self.enqueue(batch, is_accepted, skips_validation)
 
@@ -374,7 +364,7 @@ class WriteAdmission:
             return self._loop.create_task(_only(submitted))
         if self._is_held_back(batch, False):
             return self._loop.create_task(_only(self._submit_held_back(batch, False)))
-        if self._schemas is not None and not self._is_validation_quick(self._schemas, batch):
+        if self._schemas is not None and not self._schemas.is_quick(batch):
             return self._start_waiting(self._validate_and_submit_single(batch))
         return self._hand_over(self._own_queue.submit, batch, True)
 

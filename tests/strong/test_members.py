@@ -27,7 +27,6 @@ from pynori.errors import (
     OutcomeNotKnown,
     Overloaded,
     PynoriError,
-    SchemaViolation,
     UnknownOutcome,
 )
 from pynori.parts.revisions import revision_rules
@@ -265,27 +264,6 @@ def test_a_write_that_waits_while_the_first_schema_arrives_is_not_stored_uncheck
         lone.connect()
         with pytest.raises(Overloaded, match="a schema was just added"):
             await waiting
-
-    run(steps)
-
-
-@pytest.mark.parametrize("earlier_collection", ["Users", "Orders"])
-def test_a_member_that_lags_validates_with_the_schemas_that_the_others_have(run, earlier_collection):
-    def require(node, collection, field):
-        node.database.admission.enforce_schemas({collection: Schema(json.dumps({"required": [field]}))})
-
-    async def steps(group):
-        lone = group[0]
-        require(lone, earlier_collection, "age")
-        lone.is_cut_off = True
-        await group[1].member.publish_record(1)
-        outdated = lone.database.put("users/1", user(age=36))
-        fitting = lone.database.put("users/2", user(name="Ada"))
-        require(lone, "Users", "name")
-        lone.connect()
-        with pytest.raises(SchemaViolation, match="name"):
-            await outdated
-        await fitting
 
     run(steps)
 
