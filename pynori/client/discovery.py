@@ -180,8 +180,8 @@ class Discovery:
         """
         topology = self._ask_within(node, timeout_ms)
         # A remembered address may lead to a re-formed cluster, because the database is being opened again.
-        origin = "" if node.url in map(str, self._given) else origin_of(self._cached_cluster_id())
-        if origin not in ("", origin_of(topology.cluster_id)):
+        cached_id = "" if node.url in map(str, self._given) else self._cached_cluster_id()
+        if cached_id not in ("", topology.cluster_id, origin_of(topology.cluster_id)):
             raise DatabaseDoesNotExist(self._name)
         if self._options.consistency == "strong" and topology.may_be_outdated:
             raise NoAnswer(f"{node.url} may have old files, and has yet to catch up with its cluster", False)

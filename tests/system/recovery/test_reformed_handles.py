@@ -9,8 +9,11 @@ from click.testing import CliRunner
 
 import pynori
 import pynori.kv
+from pynori.api.options import Options
 from pynori.cli.main import cli
+from pynori.client.discovery import Discovery, Instance, Topology, read_addresses
 from pynori.errors import DatabaseDoesNotExist, NodesNotReachable
+from pynori.protocol.fields import reformed_id
 from tests.system.keyvalue.in_process import run
 
 WAIT_S = 60
@@ -73,5 +76,29 @@ def test_no_handle_moves_between_a_cluster_and_those_that_are_reformed_from_it(t
             await asyncio.to_thread(reformed.check_refused, "re-formed without it. Stop it")
         finally:
             await asyncio.to_thread(stack.close)
+
+    run(tmp_path, steps)
+
+
+def test_a_remembered_address_leads_to_a_reformed_cluster_but_not_back(tmp_path, dead_url):
+    url = f"{dead_url}/db"
+    cache = tmp_path / "cache"
+
+    def open_through_cache(node, cached_id):
+        discovery = Discovery(*read_addresses([url]), Options(topology_cache=cache))
+        discovery.cluster_id = cached_id
+        discovery.remember(Topology([Instance(node.server.url)], 1))
+        pynori.open(url, topology_cache=cache).close()
+
+    async def steps(cluster):
+        node = await cluster.add()
+        await node.server.databases.create({"DatabaseName": "db"}, 1)
+        original_id = node.state.cluster_id
+        with pytest.raises(NodesNotReachable, match="does not know the database"):
+            await asyncio.to_thread(open_through_cache, node, reformed_id(original_id, "mark"))
+        await cluster.stop(node)
+        await reform(node)
+        await cluster.start(node)
+        await asyncio.to_thread(open_through_cache, node, original_id)
 
     run(tmp_path, steps)
