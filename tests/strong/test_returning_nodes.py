@@ -43,7 +43,7 @@ def test_a_restarted_node_waits_for_its_cluster_before_it_serves_an_only_copy(tm
         for response in (*(write(node, name) for name in ("Kept", "Gone", "Sharded")), write_key(node)):
             assert response.status == 503 and UNCONFIRMED in response.body
         assert write(node, "Free").status == 201
-        assert "databases with one copy are closed" in health_of(node)
+        assert "some of its databases are closed" in health_of(node)
 
         for other in others:
             other.start()
@@ -78,7 +78,7 @@ def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster)
     others[0].start()
     wait_until(lambda: CLAIMED in write(node, "Shop").body)
     assert "lacks the state of that cluster" in health_of(node)
-    with pytest.raises(Refused, match="calls this node as its member"):
+    with pytest.raises(Refused, match=f"{others[0].url}, calls this node as its member"):
         Endpoint(node.url).ask("POST", "/admin/cluster/resume-voting")
     assert CLAIMED in write(node, "Shop").body
 

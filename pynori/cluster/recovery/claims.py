@@ -54,6 +54,7 @@ class Claim:
         self._was_dialled = False  # in this run or an earlier one
         self._is_stored = False
         self._dialled_ms = -math.inf  # the monotonic time of the last dial
+        self._caller_url = ""  # of the last dial
         self._changed = asyncio.Event()
         self._storing = asyncio.Lock()
         self._may_be_emptied = False  # It has started without data, and has yet to ask the machine.
@@ -75,14 +76,15 @@ class Claim:
         self._may_be_emptied = not tables["records"] and keyvalue.LAYOUT not in tables["cluster"]
         self._review()
 
-    def note_dial(self, topology_id: object) -> None:
-        """Note that a node of this cluster has dialled this address as that of a member, and was refused.
+    def note_dial(self, topology_id: object, caller_url: object) -> None:
+        """Note that a node of some cluster has dialled this address as that of a member, and was refused.
 
         A removed node knows why it is alone. So does a re-formed one, whose former peers have its own cluster id.
         """
         node = self._node
         if node.driver.is_alone and not node.has_left and topology_id != node.topology_id:
             self._dialled_ms = self._clock.monotonic_ms()
+            self._caller_url = str(caller_url)[:200]
             self._was_dialled = True
             self._review()
 
@@ -133,8 +135,9 @@ class Claim:
         silence_s_min = _MISSED_DIALS_MAX * limits.PEER_RETRY_MS_MAX / 1_000
         if self._clock.monotonic_ms() - self._dialled_ms < silence_s_min * 1_000:
             raise OperationFailed(
-                "another cluster is running, and calls this node as its member. Start the node on the member's data "
-                f"directory. To use it by itself, remove it from that cluster, wait {silence_s_min:g} s, and try again."
+                f"another cluster, with a node at {self._caller_url}, calls this node as its member. Start this one on "
+                "the member's data directory. To use it by itself, remove it from that cluster or stop that cluster's "
+                f"nodes, wait {silence_s_min:g} s, and try again."
             )
         self._was_dialled = False
         self._is_claimed_by_machine = False

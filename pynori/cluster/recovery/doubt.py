@@ -103,11 +103,13 @@ class Doubt:
             text = "this node's files were moved, copied or rolled back, so it serves only multi-master databases"
             return [Problem("old-copy", text, self._advice)]
         if self.is_pending and self._node.driver.is_cut_off and any(map(self.refusal, self._node.tables["records"])):
-            return [Problem("unconfirmed", f"{_NOT_CONFIRMED}, so databases with one copy are closed", _ADVICE)]
+            return [Problem("unconfirmed", f"{_NOT_CONFIRMED}, so some of its databases are closed", _ADVICE)]
         return []
 
     @property
     def _advice(self) -> str:
+        if (failure := self._node.driver.failure) is not None:
+            return f"It cannot store the cluster's state: {failure}"
         return _ADVICE_IF_ONLY_VOTER if self.needs_operator else _ADVICE
 
     def begin(self, *, has_sign: bool) -> None:

@@ -204,7 +204,7 @@ class Databases(OpenDatabases):
             await asyncio.to_thread(checked_schemas, schemas)  # A first check may wait for a child process.
         record = {**checked_record(given), **checked_tasks(given)}
         check_tasks_on_shards(record)
-        await self._state.recovery.doubt.ask_cluster()
+        await self._state.recovery.doubt.wait()
         if self.is_closing:
             raise Unavailable("the server is stopping")
         if refusal := self._state.recovery.refusal(name):

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from contextlib import nullcontext
 
 from pynori import limits
 from pynori.cluster.commands import held_names
@@ -99,7 +100,8 @@ class Instances:
 
     async def _open_confirmed(self, names: list[str]) -> None:
         async def open_one(name: str) -> None:
-            async with self._opening:
+            may_wait = await self._files.copies.may_wait(name, self._files.path(name))
+            async with nullcontext() if may_wait else self._opening:  # The others must not wait for a dead node.
                 await self.follow(to_lower(name))
 
         try:

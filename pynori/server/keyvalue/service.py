@@ -116,7 +116,7 @@ class KvService(Service):
         doubt = self._state.recovery.doubt
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1_000):
-                await doubt.ask_cluster()
+                await doubt.wait()
                 if not doubt.refusal():
                     await self._serves.wait()
 

@@ -49,7 +49,7 @@ class ClusterService(Service):
         try:
             return self._state.accept(hello)
         except Forbidden:
-            self._claim.note_dial(hello.get("topology"))
+            self._claim.note_dial(hello.get("topology"), hello.get("url"))
             raise
 
     async def open(self) -> None:
