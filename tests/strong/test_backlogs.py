@@ -2,11 +2,12 @@
 
 import os
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
 from pynori import limits
-from pynori.errors import Unavailable
+from pynori.errors import DatabaseClosed, Unavailable
 from pynori.server.strong import backlogs
 from pynori.server.strong.backlogs import budget_of
 from tests.cluster.cluster_of_nodes import run
@@ -47,25 +48,30 @@ def test_databases_share_the_budget_and_a_small_backlog_is_kept(tmp_path):
     async def steps(cluster):
         a, b, c = await cluster.of(3)
         counts = {"db": 11, "second": 11, "quiet": 1}
-        ids = {}
+        positions = {}
         for name in counts:
             await a.server.databases.create({"DatabaseName": name, "Settings": STRONG}, 3)
             opened = await opened_on(c, name)
             await rewrite(opened, 1)
-            ids[name] = opened.database.id
+            positions[name] = opened.strong.member.position
+        quiet_id = opened.database.id
         await c.stop()
         for name, count in counts.items():
             await rewrite(await opened_on(a, name), count)
         await until(lambda: max(backlog_bytes(a), backlog_bytes(b)) <= BUDGET_BYTES)
+        is_cut = {name: (await opened_on(a, name)).strong.head().trimmed > positions[name] for name in counts}
+        assert is_cut == {"db": True, "second": True, "quiet": False}
         await c.start()
 
-        async def took_copy(name):
-            return (await opened_on(c, name)).database.id != ids[name]
+        # A large one takes a copy, unless Raft's log still has its commits.
+        async def has_caught_up(name):
+            with suppress(DatabaseClosed):
+                own, other = [(await opened_on(node, name)).database.get("large") for node in (c, a)]
+                return own is not None and own.change_vector == other.change_vector
 
-        await until(lambda: took_copy("db"))
-        await until(lambda: took_copy("second"))
-        await (await opened_on(c, "quiet")).strong.member.read_barrier()
-        assert not await took_copy("quiet")
+        for name in counts:
+            await until(partial(has_caught_up, name))
+        assert (await opened_on(c, "quiet")).database.id == quiet_id
 
     run(tmp_path, steps)
 
