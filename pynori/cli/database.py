@@ -114,10 +114,12 @@ def create(
             if not client.is_secure:
                 raise click.UsageError("--key-file needs an https address")
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
-        path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
+        path = with_query("/admin/databases", name=name, replicationFactor=replication_factor, listKept="true")
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
         members = created["Topology"]["Members"]
         say(f"{name} is on {names_of(members)}")
+        if holders := created.get("KeptFilesOn"):
+            say(f"it has taken over the files on node {names_of(holders)}, with their documents")
         if mode or (len(members) > 1 and max(replication_factor or 0, len(nodes)) != 1):
             consistency.say_choice(client, name)
     if len(members) < (replication_factor or 0):

@@ -254,7 +254,7 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
     with server_at(url, timeout_ms) as client:
         try:
             if create:
-                created = client.call("PUT", "/admin/databases", {"DatabaseName": database})
+                created = client.call("PUT", "/admin/databases?empty=true", {"DatabaseName": database})
                 if len(created["Topology"]["Members"]) > 1:
                     consistency.say_missing_failover(client, database)
         except RequestFailed as error:

@@ -235,6 +235,35 @@ def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_pat
     run(tmp_path, steps)
 
 
+def test_the_folders_of_a_removed_node_go_only_to_their_own_database_unless_they_are_unmarked(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await make_leader(a, [b, c])
+        databases, folder = a.server.databases, c.directory / "Databases"
+        for name, members in (("db", "C"), ("wanted", "C"), ("same", "CA")):
+            record = {"DatabaseName": name, "Topology": {"Members": list(members)}, "Settings": EVENTUAL}
+            await c.server.databases.create(record, 1)
+            await api_of(c).json("PUT", f"/databases/{name}/docs?id=users/1", {}, 201)
+        await until(lambda: opened_on(a, "same") and opened_on(a, "same").database.statistics().documents)
+        await a.server.nodes.remove("C", force=True)
+        await until(lambda: c.state.is_passive and not c.server.databases.open_databases())
+        await until(lambda: not any(map(c.server.databases.has_turn, ("db", "wanted", "same"))))
+        await c.stop()
+        await c.start()
+        await a.server.nodes.add(c.server.url)
+        await until(lambda: c.state.records.has("same") and a.server.sharding.network.is_reachable("C"))
+        (folder / "wanted" / "left-over").unlink()
+        await databases.add_instance("same", "C", None)
+        for name, members in (("db", "ABC"), ("wanted", "C")):
+            await api_of(a).json("PUT", f"/admin/databases?name={name}", {"Topology": {"Members": list(members)}}, 201)
+        await until(lambda: all(opened_on(c, name) for name in ("db", "wanted", "same")))
+        assert [opened_on(c, name).database.statistics().documents for name in ("db", "wanted", "same")] == [0, 1, 1]
+        assert [path.name.split(".")[0] for path in folder.glob("*.old")] == ["db"]
+        assert not (folder / "same" / "left-over").exists()
+
+    run(tmp_path, steps)
+
+
 def test_the_golden_commands_note_files_and_do_not_forget_those_of_a_later_deletion(tmp_path):
     async def steps(cluster):
         node = await cluster.add()

@@ -133,6 +133,7 @@ class ClusterState(Replica):
         self.has_lost_files = False  # whether this state's files were lost while they were open
         self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
         self.not_handed_over: list[str] = []  # the databases that it still served at its removal
+        self.before_leaving: Callable[[], None] = lambda: None  # runs in a thread before a removal drops the state
         self._removed_tag = ""  # the tag that this node had before it was removed
         self._is_moving = False  # the driver is being replaced: the node joins, leaves or recovers
 
@@ -435,16 +436,21 @@ class ClusterState(Replica):
             await self.driver.leave()
             loop = asyncio.get_running_loop()
             if keeps_copy:
-                try:
-                    await loop.run_in_executor(None, self.store.keep_copy)
-                except (EngineError, OSError) as error:
-                    log.warn("cluster", f"the last state of the cluster cannot be kept: {error}")
+                await loop.run_in_executor(None, self._prepare_to_leave)
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
             self._change_listeners.call(before)  # at once, so that nobody looks up old keys in the empty tables
             await self.recovery.mark_folder()
         finally:
             self._is_moving = False
+
+    def _prepare_to_leave(self) -> None:
+        """Record what a removed node must still know when it has dropped the cluster's state. This blocks."""
+        self.before_leaving()
+        try:
+            self.store.keep_copy()
+        except (EngineError, OSError) as error:
+            log.warn("cluster", f"the last state of the cluster cannot be kept: {error}")
 
     def _continue_from(self, loaded: Loaded) -> Changed:
         """Replace the tables with the loaded ones, and start a new driver. Return the tables' previous keys."""

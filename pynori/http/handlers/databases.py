@@ -159,7 +159,8 @@ def _copies_named_in(record: Record) -> int:
 async def create(request: Request) -> Response:
     """Create a database from its record; with the `ETag` of an existing record, change `Settings` and `Disabled`.
 
-    With `empty`, refuse to take over the kept files of an earlier database.
+    With `empty`, refuse to take over the kept files of an earlier database. With `listKept`, return the nodes whose
+    files it takes over as `KeptFilesOn`.
     """
     record = request.json_object()
     name = request.text("name") or record.get("DatabaseName")
@@ -183,28 +184,40 @@ async def create(request: Request) -> Response:
     copies = await _choose_replication_factor(request, record)
     record = with_default_shards(record, request.server.settings.default_shard_count)
     holders: list[str] = []
+    lists_kept = request.flag("listkept")
+    with_files: set[str] = set()
     has_kept_shards = False
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
         if earlier_shards := await kept_shards(state, network, name):
             record, copies = with_shards(record, earlier_shards), 1
             has_kept_shards = True
+            with_files = {tag for shard in earlier_shards for tag in shard["Members"]}
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
         else:
-            holders = await _find_holders(request, record, max(len(Topology.of_record(record).members), copies))
+            copy_count = max(len(Topology.of_record(record).members), copies)
+            is_strong = _is_strong(request, record, copy_count)  # A log must not begin beside kept files.
+            if is_strong or copy_count > 1:
+                holders = await find_holders(state, network, name, is_patient=is_strong)
+                with_files = set(holders)
+            elif lists_kept:
+                with_files = set(await find_holders(state, network, name))
+            with_files = with_files.union(state.files.kept_on(name)).difference(state.files.deletions(name))
         if request.flag("empty"):
             await _refuse_kept_files(request, name, has_kept_shards)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
     else:
         created = await request.server.databases.create(record, copies, holders)
+        with_files.intersection_update(created.topology.instances)
     return json_response(
         {
             "RaftCommandIndex": created.raft_index,
             "Name": created.name,
             "Topology": created.topology.for_clients(),
             "NodesAddedTo": addresses(request, created.topology.instances),
+            **({"KeptFilesOn": sorted(with_files)} if lists_kept else {}),
         },
         status=201,
     )
@@ -219,8 +232,8 @@ async def _refuse_kept_files(request: Request, name: str, has_kept_shards: bool)
     if not nodes and not has_kept_shards:
         return
     await state.driver.read_barrier()
-    if state.records.has(name):  # The files are those of another request, which has just created the database.
-        return
+    if state.records.has(name) or state.sharded.get(name) is not None:
+        return  # The database exists, perhaps since a moment ago, and the creation says so.
     where = f"its files on node {', '.join(nodes)}" if nodes else "the folders of its shards"
     raise OperationFailed(
         f"database '{name}' does not exist, but an earlier one has left {where}, and those may be outdated. "
@@ -228,14 +241,10 @@ async def _refuse_kept_files(request: Request, name: str, has_kept_shards: bool)
     )
 
 
-async def _find_holders(request: Request, record: Record, copy_count: int) -> list[str]:
-    """Return the nodes that have kept files of a new database, if that matters. A log must not begin beside any."""
-    server = request.server
-    chosen = strong.with_default_setting(typed(record, Settings=OBJECT), server.settings.consistency)
-    is_strong = strong.is_wanted_with(chosen, copy_count)
-    if not is_strong and copy_count == 1:
-        return []
-    return await find_holders(server.state, server.sharding.network, record["DatabaseName"], is_patient=is_strong)
+def _is_strong(request: Request, record: Record, copy_count: int) -> bool:
+    """Return whether a new database is to be strong."""
+    chosen = strong.with_default_setting(typed(record, Settings=OBJECT), request.server.settings.consistency)
+    return strong.is_wanted_with(chosen, copy_count)
 
 
 def addresses(request: Request, tags: list[str]) -> list[str]:

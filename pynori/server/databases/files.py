@@ -4,6 +4,9 @@ A folder has the name of its database, unless that would lead into another's (`r
 that is being created or removed has a name such as `.deleted-NAME`, and the next start removes it. This module also
 finds the encryption key for a folder, and reads the change vector of a closed database, to decide whether its files can
 be removed without losing writes.
+
+A folder is *left over* if it has stayed although nobody has asked for that: at the removal of its node, or for unsent
+writes. Only the database that it came from takes it back. Any other one of that name puts it aside.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from pynori_core.documents import DocumentStore
 
 from pynori.cluster.model import change_vectors, sharding, strong
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
+from pynori.cluster.recovery.folder_marks import read_mark
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
@@ -40,6 +44,7 @@ from pynori.upgrade.server.steps import FOLDER_STEPS
 from pynori.upgrade.steps import run_steps
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
+_LEFT_OVER = "left-over"  # An empty file that marks a folder which this node had when it was removed from a cluster.
 
 
 class DatabaseFiles:
@@ -57,6 +62,7 @@ class DatabaseFiles:
         self._rand = rand
         self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
+        state.before_leaving = self._mark_all_as_left_over
 
     @property
     def in_memory(self) -> bool:
@@ -83,6 +89,25 @@ class DatabaseFiles:
         path = self.path(name)
         return path is not None and filesystem.exists(path)
 
+    def is_left_over(self, name: str) -> bool:
+        """Return whether there is a folder of that name which a new database must not take over."""
+        path = self.path(name)
+        return path is not None and any(filesystem.exists(path / mark) for mark in (_LEFT_OVER, _UNSENT))
+
+    def _mark_all_as_left_over(self) -> None:
+        """Mark the folders of a node that is leaving its cluster, whose databases go on without it. This blocks."""
+        if self._directory is None:
+            return
+        for folder in filesystem.glob(self._directory, "*"):
+            if folder.name.startswith(".") or PUT_ASIDE.fullmatch(folder.name):
+                continue
+            try:
+                if filesystem.is_dir(folder):
+                    (folder / _LEFT_OVER).touch(0o600)
+                    sync_directory(folder)
+            except OSError as error:
+                log.error("databases", f"{folder} cannot be marked as left over, so move it away: {error}")
+
     def migrate_folder_names(self) -> None:
         """Run the upgrade steps for the folders of the databases. Call this before any is opened."""
         if self._directory is None:
@@ -102,11 +127,15 @@ class DatabaseFiles:
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
+        if may_make and path is not None and self.is_left_over(name) and read_mark(path).group != group:
+            aside = await self.put_aside(name)
+            log.warn("databases", f"the folder of {name} was left over from another database, and is {aside}", db=name)
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
         if path is not None and (filesystem.exists(path) or not may_create):
-            if self.has_unsent_writes(name):
-                (path / _UNSENT).unlink()
+            if self.is_left_over(name):
+                for mark in (_LEFT_OVER, _UNSENT):
+                    (path / mark).unlink(missing_ok=True)
             return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:

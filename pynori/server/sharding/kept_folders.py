@@ -23,8 +23,9 @@ RESPONSE_S_MAX: Final = 0.5  # A node that hangs delays the creation of an unsha
 
 
 def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> bool:
-    """Handle another node's call: return whether this node has a folder of that name which is not being deleted."""
-    return databases.files.exist(name) and state.files.deleted_here(name) is None
+    """Handle another node's call: return whether this node has a folder that a new database would take over."""
+    files = databases.files
+    return files.exist(name) and not files.is_left_over(name) and state.files.deleted_here(name) is None
 
 
 async def kept_shards(state: ClusterState, network: Network, name: str) -> list[dict[str, Any]]:

@@ -131,5 +131,18 @@ def test_a_program_with_the_address_of_a_removed_node_founds_no_second_cluster(n
     assert "is a new server now" in command(first.url, "cluster", "resume-voting").stderr
     with pynori.open(f"{first.url}/created", topology_cache=False) as db:
         assert db.get("x/1") is None
+    assert "taken over" not in command(first.url, "database", "create", "db").stderr
+    with pynori.open(f"{first.url}/db", topology_cache=False) as db:
+        assert db.get("x/1") is None
+        db.put("x/1", {"v": "kept"})
+    assert len(list((first.directory / "Databases").glob("db.*.old"))) == 1
+
+    assert command(first.url, "database", "delete", "db", "--yes", "--keep-files").returncode == 0
     with pytest.raises(OperationFailed, match=r"has left its files on node A.*database create db"):
         pynori.open(f"{first.url}/db", topology_cache=False)
+    (rows := first.directory.with_name("rows.jsonl")).write_text('{"v": 1}\n')
+    refusal = command(first.url, "import", str(rows), "--database", "db", "--collection", "Xs", "--create")
+    assert refusal.returncode and "has left its files on node A" in refusal.stderr
+    assert "has taken over the files on node A" in command(first.url, "database", "create", "db").stderr
+    with pynori.open(f"{first.url}/db", topology_cache=False) as db:
+        assert db.get("x/1")["v"] == "kept"

@@ -70,11 +70,11 @@ function creation({ name, copies, shards = "", consistency, ...rest }: Values): 
 
 /**
  * Builds the request that creates a database with a copy on this node, where the page goes on to fill it. A node outside
- * a cluster has no tag yet, and then none is named.
+ * a cluster has no tag yet, and then none is named. It takes over no kept files.
  */
 const creationHere = ({ name }: Values): Call => ({
   method: "PUT",
-  path: pathOf("admin/databases", { name: name.trim(), replicationFactor: DEFAULT_COPIES }),
+  path: pathOf("admin/databases", { name: name.trim(), replicationFactor: DEFAULT_COPIES, empty: "true" }),
   body: { DatabaseName: name.trim(), Topology: memberTag.value ? { Members: [memberTag.value] } : undefined },
 });
 
