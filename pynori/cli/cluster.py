@@ -189,8 +189,9 @@ def resume_voting(url: str, dry_run: bool) -> None:
     that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
     other nodes first: the shards continue with the keys that those have. Exits with 8 if shards may have lost writes.
 
-    A node that has started without a majority serves its databases with one copy after this. A former member that was
-    removed, or whose data directory is empty, becomes a new server. That is refused while its cluster calls it.
+    A node that has started without a majority serves its databases with one copy after this. So does one that runs on
+    an old directory: their later writes are then lost. A former member that was removed, or whose data directory is
+    empty, becomes a new server. That is refused while its cluster calls it.
     """
     with server_at(url) as client:
         if dry_run:
@@ -204,7 +205,7 @@ def resume_voting(url: str, dry_run: bool) -> None:
     if outcome.get("IsNewServer"):
         say("the node is a new server now, and has nothing to do with its former cluster")
         return
-    say("the node votes again" if outcome["WasAbstaining"] else "the node was already voting")
+    say("the node goes on with the files that it has" if outcome["WasAbstaining"] else "the node was already voting")
     if "Warning" in outcome:
         end(exit_codes.PARTLY_DONE, outcome["Warning"])
 

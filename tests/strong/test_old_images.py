@@ -450,6 +450,8 @@ def test_an_only_voter_on_old_files_repeats_no_change_vector(own_cluster):
     first.kill()
 
     restore(first, image)
+    wait_until(lambda: "this node has the only copy" in health_of(first))
+    assert first.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
     assert write_under_id(single) not in used_ids
 
     def serves_or_asks_for_a_recovery():  # It needs none if the former voters still had their logs.

@@ -1,6 +1,5 @@
 """Nodes that start on untouched files, which name voters that have been replaced since."""
 
-import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
@@ -51,24 +50,6 @@ def test_a_former_only_voter_does_not_commit_alone_on_the_directory_that_it_has_
     save_when_served(database, "things/3")
     for node in own_cluster.nodes:
         assert documents_of(database.through(node)).keys() == {"things/1", "things/2", "things/3"}
-
-
-def test_an_only_voter_reports_a_move_as_a_hint_and_a_return_as_a_problem(own_cluster):
-    node = own_cluster.nodes[0]
-    database = create_only_voter(own_cluster)
-    save_when_served(database, "things/1")
-    node.kill()
-    left_behind = node.directory
-
-    def check_report(directory, section):
-        node.directory = directory
-        node.start()
-        save_when_served(database, "things/2")
-        wait_until(lambda: "its only voter" in str(json.loads(health_of(node))[section]))
-
-    check_report(shutil.copytree(left_behind, left_behind.with_suffix(".moved")), "hints")
-    node.kill()
-    check_report(left_behind, "problems")
 
 
 def test_a_majority_that_a_recovery_has_replaced_does_not_serve_again(tmp_path):

@@ -13,6 +13,7 @@ from tests.waiting import wait_until
 
 UNCONFIRMED = b"has not reached a majority of its cluster since it started"
 CLAIMED = b"another cluster counts this node as a member"
+SET_BACK = "this node has the only copy, and its files are an old copy"
 
 
 def write(node, name, id="things/1"):
@@ -65,6 +66,63 @@ def test_a_restarted_node_waits_for_its_cluster_before_it_serves_an_only_copy(tm
         node.start()
         assert write(node, "Kept").status == 503
         wait_until(lambda: "may have the only copy of writes" in health_of(node))
+
+
+def test_only_copies_stay_closed_on_a_directory_that_was_left_behind(tmp_path):
+    options = ("--rpc-addr", "127.0.0.1:0", "--replication-factor", "1", "--total-shards", "3")
+    with running_cluster(tmp_path, 3, *options) as cluster:
+        node = cluster.nodes[0]
+        server = Endpoint(node.url)
+        closed_names = ("Single", "Sharded")
+
+        def start_on(directory):
+            assert stop_all([node]) == [0]
+            node.directory = directory if directory.exists() else shutil.copytree(node.directory, directory)
+            node.start()
+
+        def write_everywhere(id):
+            for name in (*closed_names, "Free"):
+                wait_until(lambda name=name: write(node, name, id).status == 201)
+            wait_until(lambda: write_key(node).status == 200)
+            wait_until(lambda: "old-copy" not in health_of(node))
+
+        def statuses_of(id):
+            return {server.send("GET", f"/databases/{name}/docs", id=id).status for name in closed_names}
+
+        def refuses_although_confirmed():
+            responses = write(node, "Single"), write(node, "Sharded$0"), write_key(node)
+            assert {response.status for response in responses} == {503}
+            return all(SET_BACK.encode() in response.body for response in responses)
+
+        def check_closed():
+            wait_until(refuses_although_confirmed)
+            wait_until(lambda: SET_BACK in health_of(node))
+            wait_until(lambda: write(node, "Free").status == 201)
+
+        for name, *options in (["Single"], ["Sharded", "--shards", "1"], ["Free", "--consistency", "eventual"]):
+            run_command("database", "create", name, *options, "--node", "A", "--url", node.url)
+        wait_until(lambda: len(server.ask("GET", "/admin/shards")["Nodes"]) == 3, ignore=(Refused,))
+        for number in range(20):  # so that all shards are in use
+            wait_until(lambda number=number: server.send("PUT", f"/kv/key{number}", {}).status == 200)
+        write_everywhere("things/1")
+        left_behind, latest = node.directory, tmp_path / "moved"
+        start_on(latest)
+        write_everywhere("things/2")
+
+        for _ in range(2):
+            start_on(left_behind)
+            check_closed()
+        start_on(latest)
+        write_everywhere("things/3")
+        assert statuses_of("things/2") == {200}
+
+        start_on(left_behind)
+        check_closed()
+        assert node.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+        write_everywhere("things/4")
+        assert statuses_of("things/2") == {404}
+        start_on(latest)
+        check_closed()
 
 
 def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster):

@@ -6,6 +6,8 @@ operator has confirmed it. The exception is a database that has chosen multi-mas
 The rule needs no evidence. While a node is down, its cluster may delete or move any database, or give up the node, and
 the node's files cannot know that. A *sign* that the files are old only makes the rule stricter: the node then does not
 count as its own majority, and serves no stale reads.
+
+*Proof* that they are old outlasts the confirmation: what only this node has stays closed (`only_copies.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from typing import Final
 
 from pynori.cluster.model import sharding, strong
 from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.only_copies import KEYS, OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
@@ -32,16 +35,22 @@ _ADVICE: Final = "Start a majority of the cluster. To go on without, run: pynori
 _ADVICE_IF_ONLY_VOTER: Final = (
     "Its cluster has had other nodes, and may have gone on without it. If it has not, run: pynori cluster resume-voting"
 )
+_SET_BACK: Final = "this node has the only copy, and its files are an old copy: it has run on later ones"
+_ADVICE_IF_SET_BACK: Final = (
+    "Start it on its latest directory. If this is the latest that you have, accept the loss of later writes with: "
+    "pynori cluster resume-voting"
+)
 
 
 class Doubt:
     """The doubt of one node about its state."""
 
-    def __init__(self, node: LocalNode, only_voter: OnlyVoterCheck) -> None:
+    def __init__(self, node: LocalNode, only_voter: OnlyVoterCheck, only_copies: OnlyCopies) -> None:
         self.claim_refusal: Callable[[], str] = lambda: ""  # see `claims.py`
         self._listeners: list[Callable[[], None]] = []
         self._node = node
         self._only_voter = only_voter
+        self._only_copies = only_copies
         self._doubted_id = 0  # A node that leaves its cluster takes another raft id, and has a new state.
         self._has_sign = False
         self._began_at = 0.0  # by the clock of the event loop
@@ -83,6 +92,8 @@ class Doubt:
             return f"{refusal}. If the other nodes are gone for good, run: pynori cluster resume-voting"
         if self.is_pending and not self._is_exempt(database_name):
             return f"{_MAY_BE_OLD if self._has_sign else _NOT_CONFIRMED}. {self._advice}"
+        if self._only_copies.closed and to_lower(database_name) in self._only_copies.closed:
+            return f"{_SET_BACK}. {_ADVICE_IF_SET_BACK}"
         return ""
 
     def _is_exempt(self, name: str) -> bool:
@@ -104,7 +115,13 @@ class Doubt:
             return [Problem("old-copy", text, self._advice)]
         if self.is_pending and self._node.driver.is_cut_off and any(map(self.refusal, self._node.tables["records"])):
             return [Problem("unconfirmed", f"{_NOT_CONFIRMED}, so some of its databases are closed", _ADVICE)]
-        return []
+        return [self._describe_closed(key) for key in sorted(self._only_copies.closed)]
+
+    def _describe_closed(self, key: str) -> Problem:
+        if key == KEYS:
+            return Problem("old-copy", f"the key-value shards are closed, because {_SET_BACK}", _ADVICE_IF_SET_BACK)
+        name = self._node.tables["records"][key]["DatabaseName"]
+        return Problem("old-copy", f"it is closed, because {_SET_BACK}", _ADVICE_IF_SET_BACK, database=name)
 
     @property
     def _advice(self) -> str:

@@ -31,6 +31,7 @@ from pynori.cluster.recovery.folder_marks import FolderMark, Origin, write_mark
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.incarnations import Incarnations
 from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.only_copies import OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.letters import to_lower
@@ -77,13 +78,17 @@ class StateRecovery:
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
         self.only_voter = OnlyVoterCheck(node, folder)
-        self.doubt = Doubt(node, self.only_voter)
+        self.only_copies = OnlyCopies(node, folder)
+        self._has_accepted_loss = False  # whether an operator has opened the only copies in this run
+        self.doubt = Doubt(node, self.only_voter, self.only_copies)
+        self.doubt.listen(self.review_only_copies)
         self.doubt.listen(self._mark_folder_if_confirmed)
         self._was_suspect = False  # whether the folder's mark may say "old" because of the doubt
         self.copy_hold = CopyHold(folder)
         self.absences = Absences(node)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
-        self.incarnations = Incarnations(node, self.peers, rand, folder)
+        self.incarnations = Incarnations(node, self.peers, self.only_copies, rand, folder)
+        self.incarnations.on_later_generation = self._close_only_copies
 
     # ------------------------------------------------------------ the verdict
 
@@ -103,6 +108,9 @@ class StateRecovery:
             evidence = of_promises
             position = driver.promise_count
         self._age = assess_files(evidence, position)
+        self.only_copies.load()
+        if evidence.proves_rollback(position):
+            self._close_only_copies()
         if self.incarnations.check_machine():
             self._age = FileAge.OLD
         self.origin = evidence.mark.origin
@@ -119,6 +127,7 @@ class StateRecovery:
             self.doubt.begin(has_sign=self._age is FileAge.OLD)
         elif self._age is FileAge.OLD and self.only_voter.has_had_peers:
             self.doubt.begin(has_sign=True)
+        self.review_only_copies()
         is_accepted = self._age is FileAge.REBOOTED and self._trusts_power_cuts
         if driver.is_alone or is_accepted or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -156,6 +165,34 @@ class StateRecovery:
         """Whether the state may be that of an old image, which no leader has brought up to date yet."""
         driver = self._node.driver
         return driver.guard.is_active or (self._age is not FileAge.CURRENT and not driver.leader_id)
+
+    # ------------------------------------------------------------ what only this node has
+
+    def note_lost_entries(self) -> None:
+        """Take a leader's word that this node has acknowledged entries which its files lack."""
+        if not (self._has_accepted_loss or self.incarnations.follows_closed_run):
+            self._close_only_copies()
+
+    def _close_only_copies(self) -> None:
+        """Act on proof that this node has run on later files."""
+        if self._node.driver.is_alone or self.only_copies.is_set_back:
+            return
+        self.only_copies.note_proof()
+        if not self.doubt.suspects_files:
+            self.doubt.begin(has_sign=True)
+        self.review_only_copies()
+
+    def review_only_copies(self) -> None:
+        """Follow the cluster's state. The proof is dropped once the confirmed node has no only copy."""
+        has_changed = self.only_copies.update()
+        if self.only_copies.is_set_back and not (self.only_copies.closed or self.doubt.is_pending):
+            self._open_only_copies()
+        if has_changed:
+            self.doubt.tell_listeners()
+
+    def _open_only_copies(self) -> None:
+        self.only_copies.forget_proof()
+        self.incarnations.end_closed_run()
 
     # ------------------------------------------------------------ evidence for the next start
 
@@ -276,6 +313,10 @@ class StateRecovery:
         was_waiting = self.only_voter.accept_files()
         was_waiting |= self._node.driver.resume_voting()
         self._was_resumed = True
+        if self.only_copies.is_set_back:
+            was_waiting = self._has_accepted_loss = True
+            self._open_only_copies()
+            self.review_only_copies()
         was_waiting |= self.doubt.end()
         return was_waiting
 

@@ -229,6 +229,8 @@ class ClusterState(Replica):
                 self._removed()
             self._node_listeners.call()
         self._change_listeners.call(changed)
+        if any(table in ("records", "cluster") for table, _ in changed):
+            self.recovery.review_only_copies()
 
     def _leader_changed(self) -> None:
         self.leader_since_ms = self._clock.monotonic_ms()
@@ -243,6 +245,7 @@ class ClusterState(Replica):
         driver.on_promise = self.recovery.note_positions
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
+        driver.on_lost_entries = self.recovery.note_lost_entries
         driver.guard.on_silence_end = self.recovery.incarnations.renew
         driver.transport.on_removed = self._handle_removal_notice
         driver.transport.check_ages = self.recovery.check_hello

@@ -51,7 +51,7 @@ class Instances:
         self._opening = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
         self._on_demand: bool | None = None  # see `open_all`; None before that opens any database
         self._confirmed_openings = 0  # runs of `_open_confirmed` that are under way
-        self.is_held = bool(state.recovery.doubt.refusal())  # whether databases may be closed because of the doubt
+        self.is_held = self._is_any_refused()  # whether databases may be closed because of the doubt
         self._unfinished_keys: set[str] = set()  # lower-case names for which `follow` has not come to its end
         self._with_unsent_writes: set[str] = (
             set()
@@ -93,8 +93,12 @@ class Instances:
             if self._on_demand is not None:
                 self._follow_all_records()
         elif self._on_demand is None:
-            self.is_held = False
-        elif self.is_held and not self._databases.is_closing:
+            self.is_held = self._is_any_refused()
+        elif (self.is_held or self._is_any_refused()) and not self._databases.is_closing:
+            self.is_held = True
+            for key in sorted(self._state.recovery.only_copies.closed):
+                if not self._is_closed(key):
+                    self._tasks.start(f"record of {key}", self.follow(key))
             self._confirmed_openings += 1
             self._tasks.start("databases of the confirmed node", self._open_confirmed(self._choose_preloaded()))
 
@@ -108,7 +112,10 @@ class Instances:
             await asyncio.gather(*map(open_one, filter(self._is_closed, names)))
         finally:
             self._confirmed_openings -= 1
-            self.is_held = bool(self._confirmed_openings or self._state.recovery.doubt.refusal())
+            self.is_held = bool(self._confirmed_openings) or self._is_any_refused()
+
+    def _is_any_refused(self) -> bool:
+        return bool(self._state.recovery.doubt.refusal() or self._state.recovery.only_copies.closed)
 
     def _is_closed(self, name: str) -> bool:
         return self._databases.look_up(to_lower(name)) == (None, None)

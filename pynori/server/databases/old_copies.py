@@ -158,25 +158,6 @@ class OldCopies:
         return aside
 
     def problems(self) -> list[Problem]:
-        return [*self._problems_of_kept_folders(), *self._problems_of_only_voters()]
-
-    def _problems_of_only_voters(self) -> list[Problem]:
-        """Name the strong databases that may have gone back with this node's files."""
-        if not self._renewed:
-            return []
-        recovery = self._state.recovery
-        may_be_move = recovery.origin is Origin.COPIED and not recovery.incarnations.superseded_count
-        severity = Severity.HINT if may_be_move else Severity.ERROR
-        text = "its only voter runs on copied or old files, so it lacks any writes that are later than those"
-        advice = (
-            "If you have a later directory, export what was written here since the start, and use that one. "
-            "This alert also appears once after such a switch. A restart ends it."
-        )
-        records = self._state.records
-        names = [name for name in records.names() if records.group_id(name) in self._renewed]
-        return [Problem("old-copy", text, advice, severity=severity, database=name) for name in names]
-
-    def _problems_of_kept_folders(self) -> list[Problem]:
         """Remind the operator of the folders that were put aside, until they are gone."""
         self.kept_folders = set(filter(os.path.exists, self.kept_folders))
         text = "holds earlier files of a database, perhaps with writes that it lacks"

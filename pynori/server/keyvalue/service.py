@@ -24,6 +24,7 @@ from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import topology
 from pynori.cluster.recovery.claims import CLAIM_ADVICE, CLAIMED, Claim
+from pynori.cluster.recovery.only_copies import KEYS
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import Forbidden, OperationFailed, PynoriError, Unavailable
@@ -117,7 +118,7 @@ class KvService(Service):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1_000):
                 await doubt.wait()
-                if not doubt.refusal():
+                if not doubt.refusal(KEYS):
                     await self._serves.wait()
 
     def ready_host(self) -> Host | None:
@@ -284,6 +285,8 @@ class KvService(Service):
         doubt = state.recovery.doubt
         if doubt.suspects_files or doubt.needs_operator:
             return doubt.refusal()
+        if KEYS in state.recovery.only_copies.closed:
+            return doubt.refusal(KEYS)
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
         if state.recovery.is_older_than_cluster:
@@ -302,8 +305,9 @@ class KvService(Service):
         """Close the host if it must be reopened, and open it if nothing prevents that."""
         async with self._switching:
             hosting = self._hosting
-            is_outgrown = self._state.recovery.is_older_than_cluster
-            if hosting and (hosting.is_outdated or is_outgrown or await self._should_reopen(hosting)):
+            recovery = self._state.recovery
+            is_too_old = recovery.is_older_than_cluster or KEYS in recovery.only_copies.closed
+            if hosting and (hosting.is_outdated or is_too_old or await self._should_reopen(hosting)):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
                 return
