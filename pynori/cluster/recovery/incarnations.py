@@ -77,6 +77,7 @@ class Incarnations:
     def _take_next(self, unit: int) -> None:
         driver = self._node.driver
         self._note(driver.node_id, (self._highest_own // unit + 1 + self._rand.below(_STEP_MAX)) * unit)
+        self._notebook.store_now()  # Otherwise a crash would leave files that seem to be superseded.
         self._tell_machine()
         driver.transport.renew_hellos()
 

@@ -13,6 +13,7 @@ its cluster. A missing or damaged file counts as empty.
 from __future__ import annotations
 
 import asyncio
+import threading
 from pathlib import Path
 
 import msgspec
@@ -41,6 +42,7 @@ class PeerNotebook:
         self._folder = folder
         self._tasks = tasks
         self._folder_lock = folder_lock
+        self._file_lock = threading.Lock()
 
     async def load(self) -> None:
         """Read the notes of the last run."""
@@ -66,11 +68,17 @@ class PeerNotebook:
             self._tasks.start("notes about the other nodes", self._store())
 
     async def _store(self) -> None:
+        if self._folder is not None:
+            async with self._folder_lock:
+                await asyncio.to_thread(self.store_now)
+
+    def store_now(self) -> None:
+        """Write the present notes. Blocks."""
         if self._folder is None:
             return
-        async with self._folder_lock:
+        with self._file_lock:
             try:
-                await asyncio.to_thread(write_notes, self._folder, self.notes)
+                write_notes(self._folder, self.notes)
             except OSError as error:
                 log.warn("cluster", f"what this node knows of the others cannot be stored: {error}")
 
