@@ -443,6 +443,7 @@ class ClusterState(Replica):
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
             self._change_listeners.call(before)  # at once, so that nobody looks up old keys in the empty tables
+            self.recovery.review_only_copies()
             await self.recovery.mark_folder()
         finally:
             self._is_moving = False
