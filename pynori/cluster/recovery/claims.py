@@ -18,7 +18,6 @@ import asyncio
 import contextlib
 import math
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from pynori import limits
 from pynori.cluster.model import keyvalue
@@ -28,7 +27,7 @@ from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import OperationFailed
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.net.address import is_loopback
+from pynori.runtime.net.address import Address, is_loopback
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock
 
@@ -165,7 +164,7 @@ def member_mark(url: str, folder: Path) -> HighWater:
 
     One server after another uses a loopback address, in tests and tutorials. There the folder must be the same too.
     """
-    return HighWater(folder, f"member at {url}", is_for_all_copies=not is_loopback(urlsplit(url).hostname or ""))
+    return HighWater(folder, f"member at {url}", is_for_all_copies=not is_loopback(Address.parse(url).host))
 
 
 def _store_claim(path: Path, is_claimed: bool) -> None:
