@@ -1,6 +1,7 @@
 """Writes cluster_state/PROTOCOL.json: python -m tests.compat.make_cluster_state. Done once for each protocol number.
 
-It has a Raft log in which a name is held and released, with the changes of each entry, and two stored values.
+It has a Raft log in which a name is held and released, and one that records runs, with the changes of each entry. It
+also has some stored values.
 """
 
 import json
@@ -26,6 +27,7 @@ VALUES = {
         "was_member": True,
     },
     "re-formed identity": {"topology_id": ORIGIN, "reformation": "c9d8e7f6-1a2b-4c3d-9e4f-5a6b7c8d9e0f"},
+    "run.json": {"node_id": 77, "stamps": [4503599627370497, 12], "stage": "running"},
 }
 
 
@@ -39,12 +41,29 @@ def _creation(tags: list[str]) -> tuple[int, bytes]:
     return _command("database.create", 2, record=record, factor=len(tags), candidates=tags, away=[])
 
 
-def _entries() -> list[tuple[int, bytes]]:
+def _founding() -> list[tuple[int, bytes]]:
+    return [
+        _command("cluster.bootstrap", 1, topology_id=ORIGIN, topology=topology.first("A", ord("A"), "http://A")),
+        *(encode_change(topology.addition(tag, ord(tag), f"http://{tag}", topology.MEMBER)) for tag in "BC"),
+    ]
+
+
+def _entries_of_runs() -> list[tuple[int, bytes]]:
+    return [
+        *_founding(),
+        _command("cluster.run", 1, node=ord("C"), previous=0, stamp=30),
+        _command("cluster.run", 1, node=ord("A"), previous=0, stamp=10),
+        _command("cluster.run", 1, node=ord("A"), previous=0, stamp=11),
+        encode_change(topology.removal("C", ord("C"))),
+        _command("cluster.run", 1, node=ord("A"), previous=10, stamp=12),
+    ]
+
+
+def _entries_of_held_names() -> list[tuple[int, bytes]]:
     tags = ["A", "B", "C"]
     creation = _creation(tags)
     entries = [
-        _command("cluster.bootstrap", 1, topology_id=ORIGIN, topology=topology.first("A", ord("A"), "http://A")),
-        *(encode_change(topology.addition(tag, ord(tag), f"http://{tag}", topology.MEMBER)) for tag in tags[1:]),
+        *_founding(),
         creation,
         _command("database.delete", 2, name="Db", nodes=None, hard=False, spared=[]),
     ]
@@ -60,9 +79,12 @@ def _entries() -> list[tuple[int, bytes]]:
     ]
 
 
-if __name__ == "__main__":
-    entries = _entries()
+def _log_of(entries: list[tuple[int, bytes]]) -> list[dict[str, Any]]:
     steps = zip(entries, apply_log(entries), strict=True)
-    log = [{"kind": int(kind), "data": data.hex(), **effects} for (kind, data), effects in steps]
+    return [{"kind": int(kind), "data": data.hex(), **effects} for (kind, data), effects in steps]
+
+
+if __name__ == "__main__":
+    golden = {**VALUES, "log": _log_of(_entries_of_held_names()), "runs": _log_of(_entries_of_runs())}
     HERE.mkdir(exist_ok=True)
-    (HERE / f"{PROTOCOL}.json").write_text(json.dumps({**VALUES, "log": log}, indent=1) + "\n")
+    (HERE / f"{PROTOCOL}.json").write_text(json.dumps(golden, indent=1) + "\n")

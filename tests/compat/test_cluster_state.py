@@ -1,4 +1,4 @@
-"""Held names, the mark of a removed node and the id of a re-formed cluster mean what they meant when written."""
+"""Held names, runs, the mark of a removed node and the id of a re-formed cluster mean what they meant when written."""
 
 import json
 from contextlib import closing
@@ -8,6 +8,7 @@ import pytest
 from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import topology
 from pynori.cluster.raft.types import Membership
+from pynori.cluster.recovery.runs import RunNotes, read_run_notes
 from pynori.errors import Unavailable
 from tests.cluster.cluster_of_nodes import run
 from tests.compat.make_cluster_state import HERE
@@ -16,10 +17,27 @@ from tests.compat.make_logs import apply_log
 GOLDEN = json.loads((HERE / "1.json").read_text())
 
 
-def test_a_name_is_held_until_each_node_has_closed_its_instance_or_has_left():
-    log = GOLDEN["log"]
+def replay(log):
     effects = apply_log([(step["kind"], bytes.fromhex(step["data"])) for step in log])
     assert effects == [{"changes": step["changes"], "errors": step["errors"]} for step in log]
+    return effects
+
+
+def test_a_run_replaces_only_the_stamp_that_it_has_seen():
+    stamps = [step["changes"].get("cluster runs") for step in replay(GOLDEN["runs"])[-5:]]
+    assert stamps == [{"67": 30}, {"65": 10, "67": 30}, None, None, {"65": 12}]
+
+
+def test_the_notes_of_a_run_count_only_for_their_node(tmp_path):
+    (tmp_path / "run.json").write_text(json.dumps(GOLDEN["run.json"]))
+    assert read_run_notes(tmp_path, 77) == RunNotes(77, (2**52 + 1, 12), "running")
+    assert read_run_notes(tmp_path, 78) == RunNotes(78)
+    (tmp_path / "run.json").write_text("{")
+    assert read_run_notes(tmp_path, 77) == RunNotes(77, (), "running")
+
+
+def test_a_name_is_held_until_each_node_has_closed_its_instance_or_has_left():
+    effects = replay(GOLDEN["log"])
     holds = [step["changes"]["cluster held_names"] for step in effects if "cluster held_names" in step["changes"]]
     assert holds == [{"db": dict.fromkeys(tags, 6)} for tags in ("ABC", "BC", "B")] + [{}]
     assert [step["errors"] for step in effects[-4:]] == [["OperationFailed"], [], [], []]

@@ -1,6 +1,7 @@
 """A node that returns acknowledges nothing on its own word, since its cluster may have decided otherwise."""
 
 import shutil
+import signal
 
 import pytest
 
@@ -14,6 +15,7 @@ from tests.waiting import wait_until
 UNCONFIRMED = b"has not reached a majority of its cluster since it started"
 CLAIMED = b"another cluster counts this node as a member"
 SET_BACK = "this node has the only copy, and its files are an old copy"
+UNFINISHED = "they were copied or rolled back without a clean stop"
 
 
 def write(node, name, id="things/1"):
@@ -123,6 +125,74 @@ def test_only_copies_stay_closed_on_a_directory_that_was_left_behind(tmp_path):
         assert statuses_of("things/2") == {404}
         start_on(latest)
         check_closed()
+
+
+def restart_together(cluster, node, directory):
+    """Restart all nodes, so that no leader knows what this one has had, and give it a directory at a new path."""
+    assert stop_all(cluster.nodes) == [0, 0, 0]
+    node.directory = directory
+    for member in cluster.nodes:
+        member.start()
+
+
+def wait_until_closed(node, reason):
+    def is_closed():
+        response = write(node, "Single", "things/lost")
+        assert response.status == 503
+        return reason.encode() in response.body
+
+    wait_until(is_closed)
+    wait_until(lambda: reason in health_of(node))
+
+
+def test_the_cluster_knows_a_copy_from_before_the_last_run_without_any_other_evidence(own_cluster, tmp_path):
+    node = own_cluster.nodes[2]
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    latest = node.directory
+    assert stop_all([node]) == [0]
+    image = shutil.copytree(latest, tmp_path / "image")
+    node.start()
+    wait_until(lambda: write(node, "Single").status == 201)
+
+    restart_together(own_cluster, node, image)
+    wait_until_closed(node, SET_BACK)
+    restart_together(own_cluster, node, latest)
+    wait_until(lambda: write(node, "Single", "things/2").status == 201)
+    assert Endpoint(node.url).send("GET", "/databases/Single/docs", id="things/1").status == 200
+
+
+def test_a_copy_of_a_running_node_needs_an_operator_but_a_crash_does_not(own_cluster, tmp_path):
+    node = own_cluster.nodes[2]
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    node.kill()
+    node.start()
+    wait_until(lambda: write(node, "Single").status == 201)
+    node.process.send_signal(signal.SIGSTOP)
+    image = shutil.copytree(node.directory, tmp_path / "image")
+    node.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: write(node, "Single", "things/2").status == 201)
+
+    for _ in range(2):  # The second start finds a folder that has caught up.
+        restart_together(own_cluster, node, image)
+        wait_until_closed(node, UNFINISHED)
+    assert node.ask("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+    wait_until(lambda: write(node, "Single", "things/3").status == 201)
+    restart_together(own_cluster, node, image)
+    wait_until(lambda: write(node, "Single", "things/4").status == 201)
+
+
+def test_old_files_count_as_the_latest_once_their_only_copies_are_deleted(own_cluster, tmp_path):
+    node = own_cluster.nodes[2]
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    node.kill()
+    node.directory = shutil.copytree(node.directory, tmp_path / "image")
+    node.start()
+    wait_until_closed(node, UNFINISHED)
+
+    run_command("database", "delete", "Single", "--yes", "--url", own_cluster.nodes[0].url)
+    wait_until(lambda: "old-copy" not in health_of(node))
+    run_command("database", "create", "Another", "--node", "C", "--url", node.url)
+    assert write(node, "Another").status == 201
 
 
 def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster):

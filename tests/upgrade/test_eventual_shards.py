@@ -4,12 +4,10 @@ import json
 import shutil
 import tarfile
 import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
 import pytest
 
-from pynori.cluster.consensus.store import Store
-from pynori.cluster.recovery.high_water import HighWater
 from pynori.drill.launcher import find_damage
 from tests.backup.test_commands import run
 from tests.compat.make_eventual_shards import ARCHIVE, FACTORS, URLS, nodes_in
@@ -19,24 +17,12 @@ from tests.sharding.test_backups import restore
 from tests.waiting import wait_until
 
 
-def forget_earlier_runs(folder, scratch):
-    """Make the machine forget that a node of the archive has run. It would take the files for an old copy."""
-    with closing(Store.open(shutil.copytree(folder, scratch), None)) as store:
-        loaded = store.load(("cluster",))
-    cluster_id, node_id = loaded.tables["cluster"]["identity"]["topology_id"], loaded.node["id"]
-    HighWater(folder, f"{cluster_id}/{node_id}/incarnation", is_for_all_copies=True).note(0)
-    for owner in (str(node_id), f"{node_id}/promises"):
-        HighWater(folder, owner).note(0)
-
-
 @pytest.fixture
 def ids(tmp_path):
     with tarfile.open(ARCHIVE) as archive:
         if hasattr(tarfile, "data_filter"):  # Debian 12's Python is older
             archive.extraction_filter = tarfile.data_filter
         archive.extractall(tmp_path)
-    for tag in URLS:
-        forget_earlier_runs(tmp_path / tag / "System", tmp_path / "scratch" / tag)
     return json.loads((tmp_path / "ids.json").read_text())
 
 

@@ -1,4 +1,4 @@
-"""Commands about the nodes of the cluster: the first one, the address of one, and changes of the membership."""
+"""Commands about the nodes of the cluster: the first one, their addresses and runs, and changes of the membership."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.errors import RaftConcurrency
+
+RUNS = "runs"  # the key in the table `cluster` that has the stamp of each node's last run
 
 
 def bootstrap(view: View, fields: Fields, index: int) -> None:
@@ -19,6 +21,19 @@ def bootstrap(view: View, fields: Fields, index: int) -> None:
 
 def mark(view: View, fields: Fields, index: int) -> None:
     """Change nothing. The entry only dates the files that have it (`recovery/absences.py`)."""
+
+
+def record_run(view: View, fields: Fields, index: int) -> None:
+    """Replace the stamp of a node's last run, unless another has come between (`recovery/runs.py`).
+
+    The stamps of nodes that have left are dropped. fields: node, a raft id; previous, 0 if there is none; stamp.
+    """
+    stamps = view.get("cluster", RUNS) or {}
+    own_key = str(fields["node"])
+    if stamps.get(own_key, 0) == fields["previous"]:
+        known = view.get(*topology.KEY) or {"nodes": {}}
+        kept = {key: stamp for key, stamp in stamps.items() if topology.tag_of(known, int(key))}
+        view.put("cluster", RUNS, kept | {own_key: fields["stamp"]})
 
 
 def put_node(view: View, fields: Fields, index: int) -> None:

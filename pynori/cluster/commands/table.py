@@ -104,6 +104,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("cluster.bootstrap", 1, nodes.bootstrap),
         Command("cluster.mark", 1, nodes.mark),
         Command("cluster.node", 1, nodes.put_node),
+        Command("cluster.run", 1, nodes.record_run),
         Command("client_configuration.put", 1, configuration.put_client_configuration),
         Command("compare_exchange.put", 2, compare_exchange.put),
         Command("compare_exchange.delete", 1, compare_exchange.delete),

@@ -125,7 +125,6 @@ class Driver:
         self.on_promise: Callable[[], None] = lambda: None  # one is durable, and no other node has heard of it yet
         self.on_leader: Callable[[], None] = lambda: None
         self.on_guard_change: Callable[[], None] = lambda: None  # the guard has begun or ended
-        self.on_lost_entries: Callable[[], None] = lambda: None  # a leader commits an entry beyond this node's log
         self.node_id = node_id
         self._store = store
         self._log = RaftLog(loaded, self._want_snapshot)
@@ -653,8 +652,6 @@ class Driver:
             self.is_forked = True
             return None  # The core would acknowledge it, since it assumes that committed entries agree.
         if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
-            if message.commit > self._log.last_index():
-                self.on_lost_entries()
             message, has_lost = guard.check_heartbeat(message, self.applied_index, self._loop.time())
             if has_lost:
                 self._report_lost_entries(message)

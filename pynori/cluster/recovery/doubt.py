@@ -7,7 +7,8 @@ The rule needs no evidence. While a node is down, its cluster may delete or move
 the node's files cannot know that. A *sign* that the files are old only makes the rule stricter: the node then does not
 count as its own majority, and serves no stale reads.
 
-*Proof* that they are old outlasts the confirmation: what only this node has stays closed (`only_copies.py`).
+The confirmation also compares the files with the last run that the cluster has recorded. If they may be older, what
+only this node has stays closed (`only_copies.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from pynori.cluster.model import sharding, strong
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_copies import KEYS, OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
+from pynori.cluster.recovery.runs import Runs
 from pynori.errors import PynoriError
 from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import Problem
@@ -35,9 +37,8 @@ _ADVICE: Final = "Start a majority of the cluster. To go on without, run: pynori
 _ADVICE_IF_ONLY_VOTER: Final = (
     "Its cluster has had other nodes, and may have gone on without it. If it has not, run: pynori cluster resume-voting"
 )
-_SET_BACK: Final = "this node has the only copy, and its files are an old copy: it has run on later ones"
 _ADVICE_IF_SET_BACK: Final = (
-    "Start it on its latest directory. If this is the latest that you have, accept the loss of later writes with: "
+    "Start it on its latest directory. If this is the latest that you have, give up any later writes with: "
     "pynori cluster resume-voting"
 )
 
@@ -45,18 +46,20 @@ _ADVICE_IF_SET_BACK: Final = (
 class Doubt:
     """The doubt of one node about its state."""
 
-    def __init__(self, node: LocalNode, only_voter: OnlyVoterCheck, only_copies: OnlyCopies) -> None:
+    def __init__(self, node: LocalNode, only_voter: OnlyVoterCheck, only_copies: OnlyCopies, runs: Runs) -> None:
         self.claim_refusal: Callable[[], str] = lambda: ""  # see `claims.py`
         self._listeners: list[Callable[[], None]] = []
         self._node = node
         self._only_voter = only_voter
         self._only_copies = only_copies
+        self._runs = runs
         self._doubted_id = 0  # A node that leaves its cluster takes another raft id, and has a new state.
         self._has_sign = False
         self._began_at = 0.0  # by the clock of the event loop
         self._tasks = Tasks()
         self._is_closed = False
-        self._begin_count = 0  # A read barrier confirms nothing if the doubt has begun again meanwhile.
+        self._round = 0  # A read barrier confirms nothing if the doubt has begun again or has ended meanwhile.
+        self._examining = asyncio.Lock()
         only_voter.on_change = self.tell_listeners
 
     def listen(self, listener: Callable[[], None]) -> None:
@@ -93,8 +96,12 @@ class Doubt:
         if self.is_pending and not self._is_exempt(database_name):
             return f"{_MAY_BE_OLD if self._has_sign else _NOT_CONFIRMED}. {self._advice}"
         if self._only_copies.closed and to_lower(database_name) in self._only_copies.closed:
-            return f"{_SET_BACK}. {_ADVICE_IF_SET_BACK}"
+            return f"{self._set_back_text}. {_ADVICE_IF_SET_BACK}"
         return ""
+
+    @property
+    def _set_back_text(self) -> str:
+        return f"this node has the only copy, and {self._only_copies.objection}"
 
     def _is_exempt(self, name: str) -> bool:
         """Return whether a database may be open before the node is confirmed.
@@ -118,10 +125,11 @@ class Doubt:
         return [self._describe_closed(key) for key in sorted(self._only_copies.closed)]
 
     def _describe_closed(self, key: str) -> Problem:
+        cause = self._set_back_text
         if key == KEYS:
-            return Problem("old-copy", f"the key-value shards are closed, because {_SET_BACK}", _ADVICE_IF_SET_BACK)
+            return Problem("old-copy", f"the key-value shards are closed, because {cause}", _ADVICE_IF_SET_BACK)
         name = self._node.tables["records"][key]["DatabaseName"]
-        return Problem("old-copy", f"it is closed, because {_SET_BACK}", _ADVICE_IF_SET_BACK, database=name)
+        return Problem("old-copy", f"it is closed, because {cause}", _ADVICE_IF_SET_BACK, database=name)
 
     @property
     def _advice(self) -> str:
@@ -134,27 +142,36 @@ class Doubt:
         self._has_sign = has_sign or self.suspects_files
         self._doubted_id = self._node.driver.node_id
         self._began_at = asyncio.get_running_loop().time()
-        self._begin_count += 1
-        if not self._is_closed:
-            self._tasks.start("confirmation of this node", self._keep_asking(self._begin_count))
+        self._begin_asking()
         self.tell_listeners()
 
-    async def _keep_asking(self, begin_count: int) -> None:
-        while self.is_pending and begin_count == self._begin_count:
-            await self.ask_cluster()
-            if self.is_pending:
+    def _begin_asking(self) -> None:
+        self._round += 1
+        if not self._is_closed:
+            self._tasks.start("confirmation of this node", self._keep_asking(self._round, self._node.driver.node_id))
+
+    async def _keep_asking(self, round_number: int, node_id: int) -> None:
+        while round_number == self._round and node_id == self._node.driver.node_id:
+            await self._ask(round_number)
+            if round_number == self._round:
                 await asyncio.sleep(_RETRY_S)
         self.tell_listeners()  # The node may have left its cluster.
 
     async def ask_cluster(self) -> None:
-        """Try to end the doubt by one read barrier. That fails at once if there has long been no leader."""
-        if not self.is_pending or self.needs_operator:
+        """Try once to end the doubt. That fails at once if there has long been no leader."""
+        if self.is_pending:
+            await self._ask(self._round)
+
+    async def _ask(self, round_number: int) -> None:
+        if self.needs_operator:
             return
-        begin_count = self._begin_count
         with suppress(PynoriError):
             await self._node.driver.read_barrier()
-            if begin_count == self._begin_count:
-                self.end()
+            async with self._examining:
+                is_done = round_number == self._round and await self._only_copies.examine(has_sign=self.suspects_files)
+                if is_done and round_number == self._round:
+                    self._round += 1
+                    self._end()
 
     async def wait(self) -> None:
         """Do what `ask_cluster` does. Soon after the start, also wait for nodes to connect and to elect a leader."""
@@ -172,13 +189,23 @@ class Doubt:
         reached = [voter for voter in voters if voter == driver.node_id or driver.transport.calls_from(voter)]
         return 2 * len(reached) > len(voters)
 
-    def end(self) -> bool:
-        """Serve again, and return whether this node was waiting."""
-        was_pending = self.is_pending
+    def end_for_operator(self) -> bool:
+        """Serve the files as they are, and return whether anything was waiting. Raises StorageFailed.
+
+        The cluster records the run as soon as it can. If it then knows of a later one, the only copies close.
+        """
+        if not (self.is_pending or self._only_copies.is_set_back):
+            return False
+        self._only_copies.accept_files()
+        self._begin_asking()
+        self._end()
+        return True
+
+    def _end(self) -> None:
         self._doubted_id = 0
-        if was_pending:
-            self.tell_listeners()
-        return was_pending
+        if not self._only_copies.is_set_back:
+            self._runs.note_serving()
+        self.tell_listeners()
 
     async def close(self) -> None:
         self._is_closed = True

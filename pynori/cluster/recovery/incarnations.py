@@ -6,10 +6,6 @@ Its peers store the highest that they have seen, and name it in each hello. File
 
 A copy votes only after a majority of the others has confirmed it. Any later majority includes one of those nodes, whose
 hello arrives before any of its messages. The machine counts as one more peer, for a majority that was left behind.
-
-A run that keeps its only copies closed (`only_copies.py`) because a later *generation* exists stays in that generation,
-which is the high part of an incarnation. Every other run on a copy begins a new one. So a mistaken start on a directory
-that was left behind supersedes the latest one for Raft, but proves nothing about the only copies in it.
 """
 
 from __future__ import annotations
@@ -24,13 +20,11 @@ from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.model import topology
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
-from pynori.cluster.recovery.only_copies import OnlyCopies
 from pynori.cluster.recovery.peer_notes import PeerNotebook
 from pynori.errors import BadRequest
 from pynori.runtime.system.rand import Rand
 
 _STEP_MAX: Final = 2**20  # Steps are random, so that two copies of one directory differ.
-_GENERATION: Final = 2**26  # the difference between the first incarnations of two consecutive generations
 
 
 class _Hello(msgspec.Struct):
@@ -43,15 +37,10 @@ class _Hello(msgspec.Struct):
 class Incarnations:
     """Those of this node and of its peers. A node whose files were never copied has 0."""
 
-    def __init__(
-        self, node: LocalNode, notebook: PeerNotebook, only_copies: OnlyCopies, rand: Rand, folder: Path | None
-    ) -> None:
+    def __init__(self, node: LocalNode, notebook: PeerNotebook, rand: Rand, folder: Path | None) -> None:
         self.superseded_count = 0  # how often this process has learnt that its files are superseded
         self.on_superseded: Callable[[], None] = lambda: None
-        self.on_later_generation: Callable[[], None] = lambda: None
-        self.follows_closed_run = False  # whether the files were superseded only within their generation
         self._node = node
-        self._only_copies = only_copies
         self._notebook = notebook
         self._rand = rand
         self._folder = folder  # None in memory
@@ -65,29 +54,10 @@ class Incarnations:
         """Supersede all other files of this node, if it runs on a copy. One that stays silent supersedes nothing."""
         driver = self._node.driver
         if driver.guard.cause is Cause.OLD_FILES:
-            generation, closed_steps = divmod(self._known(driver.node_id), _GENERATION)
-            is_left_behind = closed_steps > 0 or self._highest_own // _GENERATION > generation
-            self._take_next(1 if is_left_behind and self._only_copies.is_set_back else _GENERATION)
-
-    def end_closed_run(self) -> None:
-        """Begin a generation if this run has joined that of other files, because it is about to serve only copies."""
-        if self._known(self._node.driver.node_id) % _GENERATION:
-            self._take_next(_GENERATION)
-
-    def _take_next(self, unit: int) -> None:
-        driver = self._node.driver
-        self._note(driver.node_id, (self._highest_own // unit + 1 + self._rand.below(_STEP_MAX)) * unit)
-        self._notebook.store_now()  # Otherwise a crash would leave files that seem to be superseded.
-        self._tell_machine()
-        driver.transport.renew_hellos()
-
-    def _note_superseded(self, seen: int) -> None:
-        own_id = self._node.driver.node_id
-        self._latest = {own_id: seen}
-        self.superseded_count += 1
-        self.follows_closed_run = seen // _GENERATION == self._known(own_id) // _GENERATION > 0
-        if not self.follows_closed_run:
-            self.on_later_generation()
+            self._note(driver.node_id, self._highest_own + 1 + self._rand.below(_STEP_MAX))
+            self._notebook.store_now()  # Otherwise a crash would leave files that seem to be superseded.
+            self._tell_machine()
+            driver.transport.renew_hellos()
 
     def check_machine(self) -> bool:
         """Return whether a later incarnation of this node has run on this machine. Call it once, at the start."""
@@ -99,7 +69,8 @@ class Incarnations:
         seen = (high_water and high_water.read()) or 0
         if seen <= self._highest_own:
             return False
-        self._note_superseded(seen)
+        self._latest = {driver.node_id: seen}
+        self.superseded_count += 1
         return True
 
     def _tell_machine(self) -> None:
@@ -117,7 +88,8 @@ class Incarnations:
         seen = dict(caller.incarnations).get(driver.node_id, 0)
         if seen <= self._highest_own or topology.is_removed(self._node.topology, caller.id):
             return
-        self._note_superseded(seen)
+        self._latest = {driver.node_id: seen}
+        self.superseded_count += 1
         driver.begin_guard_for_old_files()
         if not driver.guard.is_silent:
             self.renew()

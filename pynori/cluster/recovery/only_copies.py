@@ -1,22 +1,18 @@
-"""Keeps closed what only this node has, once there is proof that the node has run on later files.
+"""Keeps closed what only this node has, unless its files are those that its last run has left (`runs.py`).
 
-Catching up with the cluster cannot bring back the writes to a store without other copies. So the proof is kept as a
-file, until an operator accepts the loss, or until the confirmed state shows that the node has no such store.
+Catching up with the cluster cannot bring back the writes to a store without other copies. A run that keeps such stores
+closed is not recorded, so the operator can still return to the latest files.
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from pynori.cluster.model import keyvalue, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.recovery.local_node import LocalNode
-from pynori.runtime.files import filesystem
-from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.reporting import log
+from pynori.cluster.recovery.runs import Runs
 
 KEYS: Final = keyvalue.PREFIX  # stands for the key-value shards among the names of databases, which have no slash
 
@@ -24,36 +20,45 @@ KEYS: Final = keyvalue.PREFIX  # stands for the key-value shards among the names
 class OnlyCopies:
     """Whether this node's files are *set back*, and which stores that closes. `doubt.py` acts on it."""
 
-    def __init__(self, node: LocalNode, folder: Path | None) -> None:
+    def __init__(self, node: LocalNode, runs: Runs) -> None:
         self.closed: frozenset[str] = frozenset()  # the lower-case names of databases and shards, and KEYS
+        self.objection = ""  # why they are closed
         self._node = node
-        self._folder = folder
+        self._runs = runs
         self._set_back_id = 0  # A node that leaves its cluster takes another raft id.
+        self._is_accepted = False  # whether an operator has overruled all signs for this run
 
     @property
     def is_set_back(self) -> bool:
         return self._set_back_id == self._node.driver.node_id
 
-    def load(self) -> None:
-        """Read what the last run has left."""
-        if self._marker is not None and filesystem.exists(self._marker):
-            self._set_back_id = self._node.driver.node_id
+    async def examine(self, *, has_sign: bool) -> bool:
+        """Record this run or close the only copies, and return whether either is done. Raises as `Driver.propose`.
 
-    def note_proof(self) -> None:
-        self._set_back_id = self._node.driver.node_id
-        if self._marker is not None:
-            try:
-                self._marker.touch()
-                sync_directory(self._marker.parent)
-            except OSError as error:
-                log.error("cluster", f"this node cannot store that its files are old, so a restart forgets it: {error}")
+        Call it after a read barrier.
+        """
+        objection = self._runs.find_objection(has_sign=has_sign and not self._is_accepted)
+        if objection and any(self._find_stores()):
+            self._set_objection(objection)
+            await self._runs.keep_objection(objection)
+            return True
+        self._set_objection("")
+        return await self._runs.record()
 
-    def forget_proof(self) -> None:
-        self._set_back_id = 0
-        if self._marker is not None:
-            with contextlib.suppress(OSError):  # The next start then closes the stores again.
-                self._marker.unlink(missing_ok=True)
-                sync_directory(self._marker.parent)
+    def examine_alone(self) -> None:
+        """Keep them closed on a node that has lost its peers since. Signs do not count, as on any single server."""
+        self._set_objection(self._runs.find_objection(has_sign=False))
+
+    def accept_files(self) -> None:
+        """Open them for an operator. Blocks. Raises StorageFailed."""
+        self._runs.accept_files()
+        self._is_accepted = True
+        self._set_objection("")
+
+    def _set_objection(self, objection: str) -> None:
+        self.objection = objection
+        self._set_back_id = self._node.driver.node_id if objection else 0
+        self.update()
 
     def update(self) -> bool:
         """Bring `closed` up to date with the cluster's state, and return whether it has changed."""
@@ -75,7 +80,3 @@ class OnlyCopies:
         shards = (entry for key, entry in tables["cluster"].items() if key.startswith(keyvalue.SHARD))
         if any(list(entry["replicas"]) == [own_id] for entry in shards):
             yield KEYS
-
-    @property
-    def _marker(self) -> Path | None:
-        return None if self._folder is None else self._folder / f"set-back-{self._node.driver.node_id:014x}"

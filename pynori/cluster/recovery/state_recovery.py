@@ -34,6 +34,7 @@ from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_copies import OnlyCopies
 from pynori.cluster.recovery.only_voter import OnlyVoterCheck
 from pynori.cluster.recovery.peer_notes import PeerNotebook
+from pynori.cluster.recovery.runs import Runs
 from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -78,17 +79,16 @@ class StateRecovery:
         self.origin = Origin.SAME  # what the folder's mark said at the start
         self.conversions = ConversionMarks(node, folder)
         self.only_voter = OnlyVoterCheck(node, folder)
-        self.only_copies = OnlyCopies(node, folder)
-        self._has_accepted_loss = False  # whether an operator has opened the only copies in this run
-        self.doubt = Doubt(node, self.only_voter, self.only_copies)
+        self._runs = Runs(node, folder, rand)
+        self.only_copies = OnlyCopies(node, self._runs)
+        self.doubt = Doubt(node, self.only_voter, self.only_copies, self._runs)
         self.doubt.listen(self.review_only_copies)
         self.doubt.listen(self._mark_folder_if_confirmed)
         self._was_suspect = False  # whether the folder's mark may say "old" because of the doubt
         self.copy_hold = CopyHold(folder)
         self.absences = Absences(node)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
-        self.incarnations = Incarnations(node, self.peers, self.only_copies, rand, folder)
-        self.incarnations.on_later_generation = self._close_only_copies
+        self.incarnations = Incarnations(node, self.peers, rand, folder)
 
     # ------------------------------------------------------------ the verdict
 
@@ -108,9 +108,7 @@ class StateRecovery:
             evidence = of_promises
             position = driver.promise_count
         self._age = assess_files(evidence, position)
-        self.only_copies.load()
-        if evidence.proves_rollback(position):
-            self._close_only_copies()
+        await self._runs.load()
         if self.incarnations.check_machine():
             self._age = FileAge.OLD
         self.origin = evidence.mark.origin
@@ -127,7 +125,9 @@ class StateRecovery:
             self.doubt.begin(has_sign=self._age is FileAge.OLD)
         elif self._age is FileAge.OLD and self.only_voter.has_had_peers:
             self.doubt.begin(has_sign=True)
-        self.review_only_copies()
+        else:
+            self.only_copies.examine_alone()
+            self.review_only_copies()
         is_accepted = self._age is FileAge.REBOOTED and self._trusts_power_cuts
         if driver.is_alone or is_accepted or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
             await self.mark_folder()
@@ -168,31 +168,24 @@ class StateRecovery:
 
     # ------------------------------------------------------------ what only this node has
 
-    def note_lost_entries(self) -> None:
-        """Take a leader's word that this node has acknowledged entries which its files lack."""
-        if not (self._has_accepted_loss or self.incarnations.follows_closed_run):
-            self._close_only_copies()
-
-    def _close_only_copies(self) -> None:
-        """Act on proof that this node has run on later files."""
-        if self._node.driver.is_alone or self.only_copies.is_set_back:
-            return
-        self.only_copies.note_proof()
-        if not self.doubt.suspects_files:
-            self.doubt.begin(has_sign=True)
-        self.review_only_copies()
-
     def review_only_copies(self) -> None:
-        """Follow the cluster's state. The proof is dropped once the confirmed node has no only copy."""
-        has_changed = self.only_copies.update()
-        if self.only_copies.is_set_back and not (self.only_copies.closed or self.doubt.is_pending):
-            self._open_only_copies()
-        if has_changed:
+        """Follow the cluster's state. A run that has no only copy left to keep closed can be recorded."""
+        if self.only_copies.update():
             self.doubt.tell_listeners()
+        if self.doubt.is_pending or self.only_copies.closed:
+            return
+        if self.only_copies.is_set_back:
+            self.doubt.begin(has_sign=False)
+        elif not (self._runs.has_served or self._node.driver.is_alone):
+            self._runs.note_serving()
+            self._tasks.start("note of this run", self._runs.note_first_peers())
 
-    def _open_only_copies(self) -> None:
-        self.only_copies.forget_proof()
-        self.incarnations.end_closed_run()
+    async def close(self) -> None:
+        """Stop, and note that the files are complete. Call it after the databases and shards have been closed."""
+        await self.absences.close()
+        await self.doubt.close()
+        if not self.doubt.suspects_files:
+            await self._runs.note_clean_stop()
 
     # ------------------------------------------------------------ evidence for the next start
 
@@ -308,16 +301,12 @@ class StateRecovery:
     def resume_voting(self) -> bool:
         """Go on without the absent nodes, and return whether the cluster's state was waiting for them.
 
-        The guards that a reboot has given the other stores end too. Raises OperationFailed.
+        The guards that a reboot has given the other stores end too. Raises: OperationFailed, StorageFailed.
         """
         was_waiting = self.only_voter.accept_files()
         was_waiting |= self._node.driver.resume_voting()
         self._was_resumed = True
-        if self.only_copies.is_set_back:
-            was_waiting = self._has_accepted_loss = True
-            self._open_only_copies()
-            self.review_only_copies()
-        was_waiting |= self.doubt.end()
+        was_waiting |= self.doubt.end_for_operator()
         return was_waiting
 
     def problems(self) -> list[Problem]:

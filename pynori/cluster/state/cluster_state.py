@@ -20,6 +20,7 @@ from pynori_core.base import CorruptError, EngineError
 
 from pynori import limits
 from pynori.cluster.commands import certificates, tokens
+from pynori.cluster.commands.nodes import RUNS
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
@@ -179,8 +180,7 @@ class ClusterState(Replica):
         return state
 
     async def close(self) -> None:
-        await self.recovery.absences.close()
-        await self.recovery.doubt.close()
+        await self.recovery.close()
         await self._tasks.finish()
         self.gossip.end()
         await self.driver.close()
@@ -245,7 +245,6 @@ class ClusterState(Replica):
         driver.on_promise = self.recovery.note_positions
         driver.on_leader = self._leader_changed
         driver.on_guard_change = self.recovery.record_guard_change
-        driver.on_lost_entries = self.recovery.note_lost_entries
         driver.guard.on_silence_end = self.recovery.incarnations.renew
         driver.transport.on_removed = self._handle_removal_notice
         driver.transport.check_ages = self.recovery.check_hello
@@ -360,7 +359,16 @@ class ClusterState(Replica):
         keys = {key for key in self.tables["cluster"] if not key.startswith((certificates.PREFIX, tokens.PREFIX))}
         if keyvalue.LAYOUT in keys:
             return "a node must not have used the key-value service to join a cluster"
-        if keys - {"identity", "topology", certificates.KEY, tokens.USED_KEY, levels.KEY, SETTINGS, keyvalue.NODES}:
+        if keys - {
+            "identity",
+            "topology",
+            RUNS,
+            certificates.KEY,
+            tokens.USED_KEY,
+            levels.KEY,
+            SETTINGS,
+            keyvalue.NODES,
+        }:
             return "a node must have no server-wide settings to join a cluster"
         return ""
 

@@ -21,6 +21,7 @@ from contextlib import nullcontext
 
 from pynori import limits
 from pynori.cluster.commands import held_names
+from pynori.cluster.commands.nodes import RUNS
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
 from pynori.cluster.model.sharding import is_shard
@@ -37,6 +38,8 @@ from pynori.server.databases.ongoing import TASK_TYPES, tasks_of
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.process import open_files
+
+_KEYS_WITHOUT_SETTINGS = (strong.PREFIX, held_names.KEY, RUNS)  # in the table `cluster`
 
 
 class Instances:
@@ -65,7 +68,7 @@ class Instances:
     def _state_changed(self, changed: Changed) -> None:
         """Tell open databases that their records have changed; open, close and remove databases in tasks."""
         # Most changes are of values and concern no record. They must not cost anything for each open database.
-        if any(table == "cluster" and not key.startswith((strong.PREFIX, held_names.KEY)) for table, key in changed):
+        if any(table == "cluster" and not key.startswith(_KEYS_WITHOUT_SETTINGS) for table, key in changed):
             for instance in self._databases.open_databases():
                 instance.follow()
         for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated
