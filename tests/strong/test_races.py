@@ -8,7 +8,7 @@ import pytest
 
 import pynori
 from pynori.http.core import barriers
-from pynori.http.strong import forwarding, rotation
+from pynori.http.strong import deadlines, rotation
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.services.backups.source import source_of
 from tests.cluster.cluster_of_nodes import make_leader, run
@@ -72,11 +72,12 @@ def test_a_node_that_is_behind_returns_the_latest_record(tmp_path, monkeypatch):
 
 
 def test_a_hilo_range_that_waits_for_a_conversion_gets_the_tag_of_its_own_node(tmp_path, monkeypatch):
-    monkeypatch.setattr(forwarding, "find_target", lambda request, tag: None)
+    monkeypatch.setattr(deadlines, "find_target", lambda request, tag: None)
 
     async def steps(cluster):
         (a, b, _), instances = await create(cluster, STRONG)
         database = instances[1].database
+        await until(lambda: b.server.sharding.network.is_reachable("A"))  # so that only the patch keeps it on B
 
         async def fetch_after_conversion(id):
             monkeypatch.undo()
