@@ -27,7 +27,7 @@ VALUES = {
         "was_member": True,
     },
     "re-formed identity": {"topology_id": ORIGIN, "reformation": "c9d8e7f6-1a2b-4c3d-9e4f-5a6b7c8d9e0f"},
-    "run.json": {"node_id": 77, "stamps": [4503599627370497, 12], "stage": "running"},
+    "last-run.json": {"node_id": 77, "stamps": [4503599627370497, 12], "stage": "running"},
 }
 
 

@@ -29,10 +29,10 @@ def test_a_run_replaces_only_the_stamp_that_it_has_seen():
 
 
 def test_the_notes_of_a_run_count_only_for_their_node(tmp_path):
-    (tmp_path / "run.json").write_text(json.dumps(GOLDEN["run.json"]))
+    (tmp_path / "last-run.json").write_text(json.dumps(GOLDEN["last-run.json"]))
     assert read_run_notes(tmp_path, 77) == RunNotes(77, (2**52 + 1, 12), "running")
     assert read_run_notes(tmp_path, 78) == RunNotes(78)
-    (tmp_path / "run.json").write_text("{")
+    (tmp_path / "last-run.json").write_text("{")
     assert read_run_notes(tmp_path, 77) == RunNotes(77, (), "running")
 
 

@@ -195,6 +195,38 @@ def test_old_files_count_as_the_latest_once_their_only_copies_are_deleted(own_cl
     assert write(node, "Another").status == 201
 
 
+def test_a_node_that_cannot_record_its_start_says_so_and_goes_on_once_it_can(own_cluster):
+    node = own_cluster.nodes[2]
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    assert stop_all([node]) == [0]
+    obstacle = node.directory / "System" / "last-run.new"
+    obstacle.mkdir()
+    node.start()
+    wait_until_closed(node, "last-run.json cannot be written")
+    obstacle.rmdir()
+    wait_until(lambda: write(node, "Single").status == 201)
+
+
+def test_an_unconfirmed_node_serves_its_only_replicas_to_no_other_node(tmp_path):
+    options = ("--rpc-addr", "127.0.0.1:0", "--replication-factor", "1", "--total-shards", "3")
+    with running_cluster(tmp_path, 3, *options) as cluster:
+        server, node = Endpoint(cluster.nodes[0].url), cluster.nodes[2]
+
+        def takes_all_keys():
+            return all(server.send("PUT", f"/kv/key{number}", {}).status == 200 for number in range(20))
+
+        wait_until(lambda: len(server.ask("GET", "/admin/shards")["Nodes"]) == 3, ignore=(Refused,))
+        wait_until(takes_all_keys)
+        assert stop_all([node]) == [0]
+        obstacle = node.directory / "System" / "last-run.new"
+        obstacle.mkdir()
+        node.start()
+        wait_until(lambda: "last-run.json cannot be written" in health_of(node))
+        assert not takes_all_keys()
+        obstacle.rmdir()
+        wait_until(takes_all_keys)
+
+
 def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster):
     node, *others = own_cluster.nodes
     for member in own_cluster.nodes:

@@ -32,6 +32,7 @@ _RETRY_S: Final = 0.1
 _STARTING_S: Final = 60.0  # For so long after this node, the others may be starting too.
 _CONNECTING_S: Final = 2.0  # for a node that has just begun to listen
 _NOT_CONFIRMED: Final = "this node has not reached a majority of its cluster since it started"
+_NOT_RECORDED: Final = "this node cannot record its start"
 _MAY_BE_OLD: Final = "this node's files may be an old copy, and it has not caught up with its cluster yet"
 _ADVICE: Final = "Start a majority of the cluster. To go on without, run: pynori cluster resume-voting"
 _ADVICE_IF_ONLY_VOTER: Final = (
@@ -94,10 +95,17 @@ class Doubt:
         if refusal := self._only_voter.refusal:  # Such a node may never rejoin, so nothing would merge its writes.
             return f"{refusal}. If the other nodes are gone for good, run: pynori cluster resume-voting"
         if self.is_pending and not self._is_exempt(database_name):
+            if self._runs.failure:
+                return f"{_NOT_RECORDED}: {self._runs.failure}"
             return f"{_MAY_BE_OLD if self._has_sign else _NOT_CONFIRMED}. {self._advice}"
         if self._only_copies.closed and to_lower(database_name) in self._only_copies.closed:
             return f"{self._set_back_text}. {_ADVICE_IF_SET_BACK}"
         return ""
+
+    @property
+    def closes_keys(self) -> bool:
+        """Whether the key-value shards must not even vote. One with a single replica would serve the other nodes."""
+        return KEYS in self._only_copies.closed or (self.is_pending and self._only_copies.has_keys())
 
     @property
     def _set_back_text(self) -> str:
@@ -117,6 +125,8 @@ class Doubt:
         return not sharding.is_numbered(record) and strong.setting_of(record) == strong.EVENTUAL
 
     def problems(self) -> list[Problem]:
+        if self.is_pending and self._runs.failure:
+            return [Problem("unconfirmed", f"{_NOT_RECORDED}: {self._runs.failure}", "Make that file writable.")]
         if self.suspects_files:
             text = "this node's files were moved, copied or rolled back, so it serves only multi-master databases"
             return [Problem("old-copy", text, self._advice)]

@@ -26,7 +26,6 @@ class OnlyCopies:
         self._node = node
         self._runs = runs
         self._set_back_id = 0  # A node that leaves its cluster takes another raft id.
-        self._is_accepted = False  # whether an operator has overruled all signs for this run
 
     @property
     def is_set_back(self) -> bool:
@@ -37,7 +36,7 @@ class OnlyCopies:
 
         Call it after a read barrier.
         """
-        objection = self._runs.find_objection(has_sign=has_sign and not self._is_accepted)
+        objection = self._runs.find_objection(has_sign=has_sign)
         if objection and any(self._find_stores()):
             self._set_objection(objection)
             await self._runs.keep_objection(objection)
@@ -52,7 +51,6 @@ class OnlyCopies:
     def accept_files(self) -> None:
         """Open them for an operator. Blocks. Raises StorageFailed."""
         self._runs.accept_files()
-        self._is_accepted = True
         self._set_objection("")
 
     def _set_objection(self, objection: str) -> None:
@@ -74,9 +72,14 @@ class OnlyCopies:
                 is_only_copy = voters.quorum == 1 and voters.tags == own_tags
             else:
                 is_merged = not sharding.is_numbered(record) and strong.setting_of(record) == strong.EVENTUAL
-                is_only_copy = not is_merged and Topology.of_record(record).instances == own_tags
+                group = Topology.of_record(record)  # A promotable may still be empty.
+                is_only_copy = not is_merged and [*group.members, *group.rehabs] == own_tags
             if is_only_copy:
                 yield key
-        shards = (entry for key, entry in tables["cluster"].items() if key.startswith(keyvalue.SHARD))
-        if any(list(entry["replicas"]) == [own_id] for entry in shards):
+        if self.has_keys():
             yield KEYS
+
+    def has_keys(self) -> bool:
+        """Return whether this node has the only replica of a key-value shard."""
+        shards = (entry for key, entry in self._node.tables["cluster"].items() if key.startswith(keyvalue.SHARD))
+        return any(list(entry["replicas"]) == [self._node.driver.node_id] for entry in shards)

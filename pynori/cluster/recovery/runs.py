@@ -1,7 +1,7 @@
 """Lets the cluster tell whether a node's files are those that its last run has left.
 
-Before a node serves, its cluster commits a random *stamp* for the run. The node has stored that stamp first, so only
-these files and their later copies know it. Files without the recorded stamp are from before the last run.
+When a cluster confirms a node that has started, it commits a random *stamp* for the run. The node has stored that stamp
+first, so only these files and their later copies know it. Files without the recorded stamp are from an earlier run.
 
 A copy that was made during the last run knows its stamp too. So the files also say whether the run has stopped cleanly.
 If it has not, they count only while there is no sign of a copy or a rollback.
@@ -23,7 +23,7 @@ from pynori.errors import StorageFailed
 from pynori.runtime.system.rand import Rand
 from pynori.security.sealed_files import replace_file
 
-_FILE_NAME: Final = "run.json"
+_FILE_NAME: Final = "last-run.json"
 _STAMPS_KEPT: Final = 16  # A stamp whose proposal has timed out may still be committed, during a later run.
 _EARLIER_RUN: Final = "its files are an old copy: it has run on later ones"
 _UNFINISHED_RUN: Final = "its files may be an old copy: they were copied or rolled back without a clean stop"
@@ -45,11 +45,13 @@ class Runs:
     def __init__(self, node: LocalNode, folder: Path | None, rand: Rand) -> None:
         self._node = node
         self._folder = folder  # None in memory
-        self._rand = rand
+        self._stamp = 1 + rand.below(2**53 - 1)  # Every reader of JSON gets such a number exactly.
         self._loaded = RunNotes(node.driver.node_id)
         self._current: RunNotes | None = None  # what this run has made of the loaded notes
         self._served_id = 0  # the raft id under which this run has served
+        self._stored: RunNotes | None = None  # what it has written last
         self._file_lock = threading.Lock()
+        self.failure = ""  # why the last write has failed
 
     async def load(self) -> None:
         if self._folder is not None:
@@ -71,11 +73,14 @@ class Runs:
         return self._served_id == self._node.driver.node_id
 
     def find_objection(self, *, has_sign: bool) -> str:
-        """Return why the files may lack writes of this node, or "". Call it when the cluster's state is up to date."""
+        """Return why the files may lack writes of this node, or "". Call it when the cluster's state is up to date.
+
+        A sign counts only until the run serves. Later ones concern Raft, and a stalled disk can cause them.
+        """
         notes = self._notes
         if self._recorded_stamp not in (0, *notes.stamps):
             return _EARLIER_RUN
-        is_unfinished = self.has_served or self._loaded.stage == "running"
+        is_unfinished = self._loaded.stage == "running" and not self.has_served
         if notes.stage == "suspect" or (has_sign and is_unfinished):
             return _UNFINISHED_RUN
         return ""
@@ -91,12 +96,13 @@ class Runs:
         if self._folder is None:
             return True
         previous_stamp = self._recorded_stamp
-        stamp = 1 + self._rand.below(2**53 - 1)  # so that every reader of JSON gets it exactly
-        self._note_running(previous_stamp, stamp)
+        self._note_running(previous_stamp, self._stamp)
         await asyncio.to_thread(self._store)
-        driver = self._node.driver
-        await driver.propose("cluster.run", {"node": driver.node_id, "previous": previous_stamp, "stamp": stamp})
-        return self._recorded_stamp == stamp
+        if previous_stamp != self._stamp:  # An earlier attempt may have been committed after all.
+            driver = self._node.driver
+            fields = {"node": driver.node_id, "previous": previous_stamp, "stamp": self._stamp}
+            await driver.propose("cluster.run", fields)
+        return self._recorded_stamp == self._stamp
 
     def accept_files(self) -> None:
         """Take these files for those of the recorded run, because an operator says so. Blocks. Raises StorageFailed."""
@@ -115,7 +121,7 @@ class Runs:
 
     async def note_clean_stop(self) -> None:
         """Note that the files have all writes of this run. Call it when nothing can write any more."""
-        if self.has_served and self._notes.stage == "running":
+        if self._notes.stage == "running" and (self.has_served or self._loaded.stage == "stopped"):
             self._current = msgspec.structs.replace(self._notes, stage="stopped")
             with contextlib.suppress(StorageFailed):  # The run then counts as unfinished.
                 await asyncio.to_thread(self._store)
@@ -131,10 +137,17 @@ class Runs:
             return
         path = self._folder / _FILE_NAME
         with self._file_lock:
+            notes = self._current
+            if notes == self._stored:
+                return
             try:
-                replace_file(path, msgspec.json.encode(self._current), None)
+                replace_file(path, msgspec.json.encode(notes), None)
             except OSError as error:
-                raise StorageFailed(f"{path} cannot be written: {error.strerror}") from error
+                self._stored = None
+                self.failure = f"{path} cannot be written: {error.strerror}"
+                raise StorageFailed(self.failure) from error
+            self._stored = notes
+            self.failure = ""
 
 
 def read_run_notes(folder: Path, node_id: int) -> RunNotes:

@@ -184,8 +184,7 @@ class StateRecovery:
         """Stop, and note that the files are complete. Call it after the databases and shards have been closed."""
         await self.absences.close()
         await self.doubt.close()
-        if not self.doubt.suspects_files:
-            await self._runs.note_clean_stop()
+        await self._runs.note_clean_stop()
 
     # ------------------------------------------------------------ evidence for the next start
 

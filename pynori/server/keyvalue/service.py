@@ -265,7 +265,9 @@ class KvService(Service):
             self._changed.clear()
 
     def _table_changed(self, shards: Collection[int], is_general: bool) -> None:
-        if self._hosting is not None:
+        if self._state.recovery.doubt.closes_keys:  # The end of the doubt is a general change, so none is missed.
+            self._changed.set()
+        elif self._hosting is not None:
             self._hosting.changed(shards, is_general)
         if is_general:
             self._update_serving()
@@ -285,7 +287,7 @@ class KvService(Service):
         doubt = state.recovery.doubt
         if doubt.suspects_files or doubt.needs_operator:
             return doubt.refusal()
-        if KEYS in state.recovery.only_copies.closed:
+        if doubt.closes_keys:
             return doubt.refusal(KEYS)
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
@@ -306,7 +308,7 @@ class KvService(Service):
         async with self._switching:
             hosting = self._hosting
             recovery = self._state.recovery
-            is_too_old = recovery.is_older_than_cluster or KEYS in recovery.only_copies.closed
+            is_too_old = recovery.is_older_than_cluster or recovery.doubt.closes_keys
             if hosting and (hosting.is_outdated or is_too_old or await self._should_reopen(hosting)):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
