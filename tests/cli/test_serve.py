@@ -124,6 +124,14 @@ def test_a_folder_that_cannot_be_used_is_named(tmp_path: Path) -> None:
         assert code == 78 and f"in use by process {process.pid}" in talk
 
 
+def test_a_run_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
+    with serving("--data-dir", str(tmp_path / "data")):
+        pass
+    (tmp_path / "data/run.json.new").symlink_to("/dev/full")
+    code, talk = failing("--url", "127.0.0.1:0", "--data-dir", str(tmp_path / "data"))
+    assert code == 78 and talk.count("\n") == 1 and "No space left on device" in talk
+
+
 def test_a_directory_of_ravendb_is_refused_and_left_alone(tmp_path: Path) -> None:
     (tmp_path / "System").mkdir()
     (tmp_path / "System" / "Raven.voron").touch()

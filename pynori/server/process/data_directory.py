@@ -77,10 +77,13 @@ class DataDirectory:
         return self.path / "Imports"
 
     def write_run_file(self, content: dict[str, Any]) -> None:
-        """Write `run.json`, by which tools find the running server."""
+        """Write `run.json`, by which tools find the running server. Raises CannotStart."""
         temporary = self.path / "run.json.new"
-        temporary.write_bytes(msgspec.json.encode(content) + b"\n")
-        temporary.rename(self.path / "run.json")
+        try:
+            temporary.write_bytes(msgspec.json.encode(content) + b"\n")
+            temporary.rename(self.path / "run.json")
+        except OSError as error:
+            raise CannotStart(f"data directory {self.path} cannot be used: {error.strerror}") from error
 
     def release(self) -> None:
         """Unlock the directory. The lock file stays: without it two processes could each lock a file of their own."""
