@@ -181,6 +181,23 @@ def test_a_copy_of_a_running_node_needs_an_operator_but_a_crash_does_not(own_clu
     wait_until(lambda: write(node, "Single", "things/4").status == 201)
 
 
+@pytest.mark.parametrize("is_overwritten", [False, True])
+def test_a_clean_stop_does_not_vouch_for_a_copy_that_has_replaced_the_open_files(own_cluster, tmp_path, is_overwritten):
+    node = own_cluster.nodes[2]
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    assert stop_all([node]) == [0]
+    image = shutil.copytree(node.directory, tmp_path / "image")
+    node.start()
+    wait_until(lambda: write(node, "Single").status == 201)
+
+    if not is_overwritten:
+        node.directory.rename(tmp_path / "latest")
+    shutil.copytree(image, node.directory, dirs_exist_ok=True)
+    stop_all([node])
+    node.start()
+    wait_until_closed(node, SET_BACK)
+
+
 def test_old_files_count_as_the_latest_once_their_only_copies_are_deleted(own_cluster, tmp_path):
     node = own_cluster.nodes[2]
     run_command("database", "create", "Single", "--node", "C", "--url", node.url)

@@ -126,7 +126,8 @@ class Doubt:
 
     def problems(self) -> list[Problem]:
         if self.is_pending and self._runs.failure:
-            return [Problem("unconfirmed", f"{_NOT_RECORDED}: {self._runs.failure}", "Make that file writable.")]
+            advice = "Free some disk space, or repair the folder's permissions. The node keeps trying."
+            return [Problem("unconfirmed", f"{_NOT_RECORDED}: {self._runs.failure}", advice)]
         if self.suspects_files:
             text = "this node's files were moved, copied or rolled back, so it serves only multi-master databases"
             return [Problem("old-copy", text, self._advice)]

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import threading
 from pathlib import Path
 from typing import Final, Literal
@@ -20,6 +21,7 @@ import msgspec
 from pynori.cluster.commands.nodes import RUNS
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.errors import StorageFailed
+from pynori.runtime.files.lost_files import has_lost_files
 from pynori.runtime.system.rand import Rand
 from pynori.security.sealed_files import replace_file
 
@@ -141,6 +143,8 @@ class Runs:
             if notes == self._stored:
                 return
             try:
+                if has_lost_files(self._folder):  # The notes would vouch for a copy that was put in their place.
+                    raise OSError(errno.ESTALE, "the node's files were deleted or replaced while they were open")
                 replace_file(path, msgspec.json.encode(notes), None)
             except OSError as error:
                 self._stored = None

@@ -16,8 +16,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pynori_core.storage import check_open_files
-
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import strong, topology
@@ -27,7 +25,7 @@ from pynori.keyvalue.disk import LsmDisk
 from pynori.keyvalue.host import Host
 from pynori.keyvalue.links import Links
 from pynori.keyvalue.types import HostOptions
-from pynori.runtime.files import filesystem
+from pynori.runtime.files import filesystem, lost_files
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.keyvalue.files import folder_of, open_disk
@@ -151,9 +149,7 @@ class Hosting:
 
     def has_lost_files(self) -> bool:
         """Return whether the open files were deleted, truncated or moved away. Blocks."""
-        if self.folder is None:
-            return False
-        return not filesystem.exists(self.folder) or any(is_lost for _, _, is_lost in check_open_files(self.folder))
+        return self.folder is not None and lost_files.has_lost_files(self.folder)
 
     def follow_nodes(self) -> None:
         """Tell the host where the other nodes are, which of them have failed, and whether this node's files are old."""
