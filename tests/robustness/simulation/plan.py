@@ -54,7 +54,7 @@ class Plan:
     imbalance: str = ""  # what the balancer finds there: "nodes" (all shards on the same ones) or "size"
     isolates: bool = False  # the first node that loses a shard to another is cut off for long
     is_strong: bool = False  # at the beginning of a run of `strong_world.py`
-    awaited_event: str = ""  # With strong shards, the work and its faults go on for a while until this is counted.
+    awaited_event: str = ""  # In a strong world, the work and its faults go on for a while until this is counted.
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:

@@ -31,7 +31,6 @@ from tests.robustness.simulation.world import DB, Result
 
 AIMED_DECISIONS_SHARE = 0.02
 AIMED_COMMANDS_SHARE = 0.3
-WORK_PERIODS_MAX = 4
 
 
 def draw_plan(seed: int) -> Plan:
@@ -99,13 +98,6 @@ class StrongShardsWorld(StrongWorld):
 
         with mock.patch.object(Participant, "decide", decide), mock.patch.object(Resharding, "_command", command):
             return super().run()
-
-    def _work(self) -> None:
-        event = self.plan.awaited_event
-        for _ in range(WORK_PERIODS_MAX):
-            super()._work()
-            if not event or self.clients.work.counts[event]:
-                return
 
     async def _create(self, server: Server) -> None:
         if not self.plan.shard_count:

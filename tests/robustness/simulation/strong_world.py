@@ -45,6 +45,7 @@ SHORT_LOGS = {"log_size_bytes": 2_000, "log_entries_min": 4}
 BURSTS_PER_S = 0.7
 BURST_ACTS = 8
 AIMED_SHARE = 0.2  # of the bursts, during which a fault begins
+WORK_PERIODS_MAX = 4
 COMMIT_S = 0.02  # about as long as a commit takes
 
 
@@ -217,10 +218,14 @@ class StrongWorld(World):
             raise Broken(f"without a fault, '{act}' fails at {self._failed_requests[0]}")
 
     def _work(self) -> None:
-        self._again(BURSTS_PER_S, self.time.now + self.plan.active_s, self._burst)
-        super()._work()
-        if problems := self._anomalies():
-            raise Broken(problems[0])
+        event = self.plan.awaited_event
+        for _ in range(WORK_PERIODS_MAX):
+            self._again(BURSTS_PER_S, self.time.now + self.plan.active_s, self._burst)
+            super()._work()
+            if problems := self._anomalies():
+                raise Broken(problems[0])
+            if not event or self.clients.work.counts[event]:
+                return
 
     def _burst(self) -> None:
         """Begin several acts at once, so that offers are merged and compete, and a fault meets their commits."""

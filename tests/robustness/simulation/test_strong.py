@@ -35,7 +35,7 @@ PLANS = {
 @pytest.mark.parametrize("name", PLANS)
 def test_the_history_is_strictly_serializable_and_the_members_are_equal(name: str) -> None:
     plan, event = PLANS[name]
-    result = run(1, plan)
+    result = run(1, replace(plan, awaited_event=event))
     assert not result.failure
     assert result.counts[event]
     assert result.counts["patch transfer committed"]
