@@ -65,6 +65,11 @@ class DatabaseRecords:
         """Return the stored record itself, which saves a copy. The caller must not change it."""
         return self._replica.record(name)
 
+    async def read_latest(self, name: str) -> Record | None:
+        """Return `shared` after a read barrier, or None if there is no such database then."""
+        await self._replica.driver.read_barrier()
+        return self.shared(name) if self.has(name) else None
+
     def is_encrypted(self, name: str) -> bool:
         return records.is_encrypted(self._replica.record(name))
 

@@ -3,8 +3,8 @@
 It is a closure that covers all documents, named by the group and the raft index at which the cluster has asked for it.
 It is lifted only when the cluster's state shows that no switch can rest on it any more.
 
-An old record cannot show that, because a fence names its raft index. The lock of a batch names none, so a member whose
-record is unsharded first asks the cluster: a copy may have brought it files that are newer than that record.
+An old record cannot show that, because a fence names its raft index. The lock of a batch names none, so an instance
+whose record is unsharded first asks the cluster: after a copy or a restart, its files may be newer than that record.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from pynori.sharding.strong.notes import CONDITIONS, FENCE, INTENTS, LOCKS, SLOT
 
 FENCE_BODY: Final = encode_lock(prefixes=[b""], is_closure=True)
 
-# Returns a record that is not older than the call, or None if the database is gone.
-ReadRecord = Callable[[], Awaitable[Mapping[str, Any] | None]]
+# Returns a database's record that is not older than the call, or None if the database is gone.
+ReadRecord = Callable[[str], Awaitable[Mapping[str, Any] | None]]
 
 
 def fence_name(group_id: str, raft_index: int) -> bytes:
@@ -55,12 +55,9 @@ def is_given_up(name: bytes, record: Mapping[str, Any]) -> bool:
 
 
 class FenceLifter:
-    """Every instance of a shard has one. So has a member of any strong database, whose division may be cancelled."""
+    """Every instance has one, since a division of its database may have been cancelled while it was closed."""
 
-    def __init__(
-        self, database: Database, record: Mapping[str, Any], tasks: Tasks, read_latest: ReadRecord | None = None
-    ) -> None:
-        """`read_latest` is needed unless the instance has taken all of its locks itself, under records that it knew."""
+    def __init__(self, database: Database, record: Mapping[str, Any], tasks: Tasks, read_latest: ReadRecord) -> None:
         self._read_latest = read_latest
         self._database = database
         self._notes = AgreedNotes(database)
@@ -102,9 +99,9 @@ class FenceLifter:
 
     async def _confirm(self, names: list[bytes]) -> list[bytes]:
         """Return those locks that are given up also by a record which was read after they were found."""
-        if self._read_latest is None or all(name.startswith(FENCE) for name in names):
+        if all(name.startswith(FENCE) for name in names):
             return names
-        record = await self._read_latest()
+        record = await self._read_latest(self._database.name)
         return [name for name in names if record is not None and is_given_up(name, record)]
 
     @with_our_errors

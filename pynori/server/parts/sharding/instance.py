@@ -1,8 +1,9 @@
-"""The part of an open database that makes it an instance of a shard. In an unsharded database it does nothing.
+"""The part of an open database that makes it an instance of a shard.
 
 While the record describes a shard, `DatabaseShard` attaches a `ShardInstance` to the database, which handles the
 batches that involve other shards. It also checks that the folder belongs to this shard, keeps tombstones during a
-resharding, and periodically resolves multi-shard batches that a failure has interrupted.
+resharding, and periodically resolves multi-shard batches that a failure has interrupted. In an unsharded database it
+only erases the locks that a cancelled division has left.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Any, Final
 import msgspec
 from pynori_core.base import xxh3_64_of
 
-from pynori.cluster.model import sharding
+from pynori.cluster.model import sharding, strong
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
@@ -72,7 +73,7 @@ class DatabaseShard(Part):
         self._host = host
         self._was_resharded = False  # tombstones are held under RESHARDING
         self._tasks = Tasks()
-        self._fences = FenceLifter(database, record, self._tasks)
+        self._fences = FenceLifter(database, record, self._tasks, state.records.read_latest)
         self._looking: asyncio.Task[None] | None = None
         self.follow(record)
 
@@ -119,7 +120,7 @@ class DatabaseShard(Part):
 
     def follow(self, record: Record) -> None:
         if not sharding.is_shard(record):
-            if self.instance is not None and not self.instance.shard.has_log:  # A member has a lifter of its own.
+            if not strong.is_strong(record):  # A member has a lifter of its own.
                 self._fences.follow(record)
             self._detach()
             return

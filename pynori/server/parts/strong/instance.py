@@ -89,7 +89,7 @@ class StrongInstance(Part, MemberHost):
         self._record_index = 0  # of the record that the parts follow
         self._has_new_record = asyncio.Event()
         self._tasks = Tasks()
-        self._fences = FenceLifter(database, record, self._tasks, self._read_latest_record)
+        self._fences = FenceLifter(database, record, self._tasks, state.records.read_latest)
         self._is_reporting = False
         self._is_source = is_source(database, sequence, self._topology) and has_seal_of(database, sequence)
         commits = CommitSequence(node.sequences, sequence.group_number, sequence.epoch, self._explain_silence)
@@ -118,11 +118,6 @@ class StrongInstance(Part, MemberHost):
         self._database.contents.share(is_swept_here=self._topology.members[:1] == [self._state.node_tag])
         if has_new_topology:  # Even if this member is still the first, another one may have been in between.
             self._renew_output_route()
-
-    async def _read_latest_record(self) -> Record | None:
-        await self._state.driver.read_barrier()
-        records = self._state.records
-        return records.shared(self._database.name) if records.has(self._database.name) else None
 
     def _renew_output_route(self) -> None:
         routes = self._database.output_routes
