@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.servers import stop_all
 from tests.sharding.databases import Endpoint, Refused, put, running_cluster
 from tests.strong.clusters import STRONG, create_only_voter
 from tests.strong.conversions import status_of
@@ -30,7 +31,7 @@ def test_a_former_only_voter_does_not_commit_alone_on_the_directory_that_it_has_
     first, *others = own_cluster.nodes
     database = create_only_voter(own_cluster)
     save_when_served(database, "things/1")
-    first.kill()
+    assert stop_all([first]) == [0]
     left_behind = first.directory
     first.directory = shutil.copytree(left_behind, left_behind.with_suffix(".moved"))
     first.start()
