@@ -22,6 +22,10 @@ def write(node, name, id="things/1"):
     return Endpoint(node.url).send("PUT", f"/databases/{name}/docs", {}, id=id)
 
 
+def read(node, name, id):
+    return Endpoint(node.url).send("GET", f"/databases/{name}/docs", id=id)
+
+
 def write_key(node):
     return Endpoint(node.url).send("PUT", "/kv/key", {})
 
@@ -210,6 +214,33 @@ def test_old_files_count_as_the_latest_once_their_only_copies_are_deleted(own_cl
     wait_until(lambda: "old-copy" not in health_of(node))
     run_command("database", "create", "Another", "--node", "C", "--url", node.url)
     assert write(node, "Another").status == 201
+
+
+def test_a_deleted_database_does_not_return_under_its_reused_name(own_cluster, tmp_path):
+    node = own_cluster.nodes[2]
+    options = {"Single": ["--node", "C"], "Free": ["--node", "C", "--consistency", "eventual"]}
+    for name in (*options, "Grown"):
+        run_command("database", "create", name, *options.get(name, ["--node", "C"]), "--url", node.url)
+        assert write(node, name, "things/deleted").status == 201
+    assert stop_all([node]) == [0]
+    image = shutil.copytree(node.directory, tmp_path / "image")
+    node.start()
+    for name in (*options, "Grown"):
+        wait_until(lambda name=name: write(node, name).status == 201)
+        run_command("database", "delete", name, "--yes", "--url", node.url)
+        run_command("database", "create", name, *options.get(name, ["--consistency", "eventual"]), "--url", node.url)
+        assert write(node, name).status == 201
+    wait_until(lambda: read(own_cluster.nodes[0], "Grown", "things/1").status == 200)
+
+    restart_together(own_cluster, node, image)
+    wait_until_closed(node, SET_BACK)
+    node.ask("POST", "/admin/cluster/resume-voting")
+    wait_until(lambda: b"are missing" in read(node, "Single", "things/deleted").body)
+    wait_until(lambda: read(node, "Grown", "things/1").status == 200)
+    assert read(node, "Grown", "things/deleted").status == 404
+    wait_until(lambda: b"files may be an old copy" not in read(node, "Free", "things/deleted").body)
+    assert read(node, "Free", "things/deleted").status in (404, 503)
+    assert len(list(image.glob("Databases/Single.*.old"))) == 1
 
 
 def test_a_node_that_cannot_record_its_start_says_so_and_goes_on_once_it_can(own_cluster):

@@ -41,6 +41,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
+from pynori.server.databases.folder_owners import has_other_owner
 from pynori.server.databases.new_ids import reopen_with_new_id
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.databases.receivers import Receivers
@@ -132,22 +133,26 @@ class OldCopies:
         """Return whether this node's files were copied before it created this instance, so that it must do so again.
 
         The folder is then missing, or belongs to an earlier database of the same name, in which case it is renamed.
+        An only copy is not created again, since nothing could fill it. A single server serves any folder that it gets.
         `is_new` says that, according to the cluster's state, this node has yet to create the instance.
         """
-        if not self._state.records.has(name) or not self._has_other_instances(name):
+        if not self._state.records.has(name):
+            return False
+        can_be_filled = self._has_other_instances(name)
+        if self._state.driver.is_alone and not can_be_filled:
             return False
         record = self._state.records.shared(name)
         group = group_id(record)
         if is_new and not self._state.driver.guard.may_have_applied(record["Etag"]):
             return False
         if not filesystem.exists(path):
-            return group not in self.held or self.is_strong(name)  # which serves nothing until it has a copy
-        mark = await asyncio.to_thread(read_mark, path)
-        if mark.group in ("", group):
+            # A strong one serves nothing until it has a copy.
+            return can_be_filled and (group not in self.held or self.is_strong(name))
+        if not await asyncio.to_thread(_is_of_other_group, path, group, is_marked=can_be_filled):
             return False
         aside = await self.put_aside(path)
         log.warn("databases", f"the folder of {name} belongs to a deleted database, and is now {aside}", db=name)
-        return True
+        return can_be_filled
 
     async def put_aside(self, path: Path) -> Path:
         """Give a folder a name that no database uses, and return its new path."""
@@ -291,6 +296,11 @@ async def begin_recovery(database: Database) -> None:
     """Have the other instances refill an instance that was created again (see `was_forgotten`)."""
     await Lineage(database).begin_recovery()
     _warn(database, "is newer than this node's files, and is catching up")
+
+
+def _is_of_other_group(path: Path, group: str, *, is_marked: bool) -> bool:
+    """Return whether a folder is another database's. A mark counts only where it is kept up to date. Blocks."""
+    return has_other_owner(path, group) or (is_marked and read_mark(path).group not in ("", group))
 
 
 def _warn(database: Database, predicate: str) -> None:

@@ -37,6 +37,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.files import DatabaseFiles
+from pynori.server.databases.folder_owners import set_owner
 from pynori.server.databases.left_behind import open_instance
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.polls import Poll, Roster
@@ -222,9 +223,10 @@ class OpenDatabases:
 
     async def assemble(self, name: str, database: Database) -> OpenDatabase:
         """Create and open the parts of a database. Requests cannot find it yet, and its tasks do not run."""
-        record = self._state.records.get(name)
         try:
-            if record is None:
+            if database.directory is not None and self._state.records.has(name):
+                await asyncio.to_thread(set_owner, database.directory, self._state.records.group_id(name))
+            if (record := self._state.records.get(name)) is None:
                 raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
