@@ -199,6 +199,8 @@ def resume_voting(url: str, dry_run: bool) -> None:
             others = sorted(view["Topology"]["Members"].keys() - {view["NodeTag"]})
             silent = ", ".join(tag for tag in others if not _is_live(view["Status"].get(tag)))
             losses = [f"any changes that this node has forgotten and only node {silent} has"] if silent else []
+            if any(problem["key"] == "old-copy" for problem in client.get_json("/health")["details"]):
+                losses.append("any writes to this node's only copies that its present files lack")
             show_dry_run(f"let node {view['NodeTag']} vote", losses)
             return
         outcome = client.call("POST", "/admin/cluster/resume-voting")

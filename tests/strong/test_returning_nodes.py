@@ -234,6 +234,7 @@ def test_a_deleted_database_does_not_return_under_its_reused_name(own_cluster, t
 
     restart_together(own_cluster, node, image)
     wait_until_closed(node, SET_BACK)
+    assert "would lose any writes" in run_command("cluster", "resume-voting", "--dry-run", "--url", node.url)
     node.ask("POST", "/admin/cluster/resume-voting")
     wait_until(lambda: b"are missing" in read(node, "Single", "things/deleted").body)
     wait_until(lambda: read(node, "Grown", "things/1").status == 200)
