@@ -244,6 +244,40 @@ def test_a_deleted_database_does_not_return_under_its_reused_name(own_cluster, t
     assert len(list(image.glob("Databases/Single.*.old"))) == 1
 
 
+def test_a_new_database_takes_over_no_folder_whose_deletion_the_node_has_forgotten(own_cluster, tmp_path):
+    node = own_cluster.nodes[2]
+    options = {"Single": ["--node", "C"], "Three": []}
+    for name in options:
+        run_command("database", "create", name, *options[name], "--url", node.url)
+        assert write(node, name).status == 201
+    assert stop_all([node]) == [0]
+    image = shutil.copytree(node.directory, tmp_path / "image")
+    node.start()
+    wait_until(lambda: write(node, "Single").status == 201)
+    for name in options:
+        run_command("database", "delete", name, "--yes", "--url", node.url)
+    wait_until(lambda: not any((node.directory / "Databases" / name).exists() for name in options))
+
+    restart_together(own_cluster, node, image)
+    wait_until(lambda: (image / "Databases/Single/left-over").exists())
+    for name in options:
+        assert "taken over" not in run_command("database", "create", name, *options[name], "--url", node.url)
+        assert read(node, name, "things/1").status == 404
+
+
+def test_a_kept_only_copy_is_taken_over_after_a_move(own_cluster, tmp_path):
+    first, _, node = own_cluster.nodes
+    run_command("database", "create", "Single", "--node", "C", "--url", node.url)
+    assert write(node, "Single").status == 201
+    node.ask("DELETE", "/admin/databases", {"DatabaseNames": ["Single"], "HardDelete": False})
+    assert stop_all([node]) == [0]
+    wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"] in ("A", "B"))
+    run_command("database", "create", "Single", "--node", "C", "--url", first.url)
+    node.directory = shutil.copytree(node.directory, tmp_path / "moved")
+    node.start()
+    wait_until(lambda: read(node, "Single", "things/1").status == 200)
+
+
 def test_a_node_that_cannot_record_its_start_says_so_and_goes_on_once_it_can(own_cluster):
     node = own_cluster.nodes[2]
     run_command("database", "create", "Single", "--node", "C", "--url", node.url)

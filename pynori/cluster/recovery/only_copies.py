@@ -6,7 +6,7 @@ closed is not recorded, so the operator can still return to the latest files.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Final
 
 from pynori.cluster.model import keyvalue, sharding, strong, topology
@@ -23,6 +23,7 @@ class OnlyCopies:
     def __init__(self, node: LocalNode, runs: Runs) -> None:
         self.closed: frozenset[str] = frozenset()  # the lower-case names of databases and shards, and KEYS
         self.objection = ""  # why they are closed
+        self.on_old_files: Callable[[], Awaitable[None]] | None = None  # awaited before their run can be recorded
         self._node = node
         self._runs = runs
         self._set_back_id = 0  # A node that leaves its cluster takes another raft id.
@@ -37,6 +38,8 @@ class OnlyCopies:
         Call it after a read barrier.
         """
         objection = self._runs.find_objection(has_sign=has_sign)
+        if objection and self.on_old_files is not None:
+            await self.on_old_files()
         if objection and any(self._find_stores()):
             self._set_objection(objection)
             await self._runs.keep_objection(objection)

@@ -40,7 +40,7 @@ REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
 _MADE_FOR: Final = "made-for.1"  # in that folder: the digests of the old and of the new files
 # What an exchange takes away with the old files: the runs of their stores, and the marks that describe them.
-_COMPANION: Final = re.compile(r"run\.[0-9a-f]{16}|origin\.(json|seal\.\d+)|detached|overwritten")
+_COMPANION: Final = re.compile(r"run\.[0-9a-f]{16}|origin\.(json|seal\.\d+)|owner\.[0-9a-f]+|detached|overwritten")
 _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
 
 

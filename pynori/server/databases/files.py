@@ -5,14 +5,15 @@ that is being created or removed has a name such as `.deleted-NAME`, and the nex
 finds the encryption key for a folder, and reads the change vector of a closed database, to decide whether its files can
 be removed without losing writes.
 
-A folder is *left over* if it has stayed although nobody has asked for that: at the removal of its node, or for unsent
-writes. Only the database that it came from takes it back. Any other one of that name puts it aside.
+A folder is *left over* if it has stayed although nobody has asked for that: at the removal of its node, for unsent
+writes, or in an old copy of the data directory. Only the database that it came from takes it back. Any other one of
+that name puts it aside.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -36,6 +37,7 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
+from pynori.server.databases.folder_owners import is_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
@@ -44,7 +46,7 @@ from pynori.upgrade.server.steps import FOLDER_STEPS
 from pynori.upgrade.steps import run_steps
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
-_LEFT_OVER = "left-over"  # An empty file that marks a folder which this node had when it was removed from a cluster.
+_LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
 
 
 class DatabaseFiles:
@@ -62,7 +64,8 @@ class DatabaseFiles:
         self._rand = rand
         self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
-        state.before_leaving = self._mark_all_as_left_over
+        state.before_leaving = self._mark_as_left_over
+        state.recovery.only_copies.on_old_files = self._mark_unused_as_left_over
 
     @property
     def in_memory(self) -> bool:
@@ -94,12 +97,19 @@ class DatabaseFiles:
         path = self.path(name)
         return path is not None and any(filesystem.exists(path / mark) for mark in (_LEFT_OVER, _UNSENT))
 
-    def _mark_all_as_left_over(self) -> None:
-        """Mark the folders of a node that is leaving its cluster, whose databases go on without it. This blocks."""
+    async def _mark_unused_as_left_over(self) -> None:
+        """Mark the folders that no instance has. On old files, they may be those of deleted databases."""
+        records = self._state.records
+        names = [name for name in records.names() if records.is_here(name) and not self._state.files.is_unmade(name)]
+        await asyncio.to_thread(self._mark_as_left_over, names)
+
+    def _mark_as_left_over(self, spared_names: Iterable[str] = ()) -> None:
+        """Mark the folders of this node, as when it leaves its cluster. This blocks."""
         if self._directory is None:
             return
+        spared = set(map(self.path, spared_names))
         for folder in filesystem.glob(self._directory, "*"):
-            if folder.name.startswith(".") or PUT_ASIDE.fullmatch(folder.name):
+            if folder in spared or folder.name.startswith(".") or PUT_ASIDE.fullmatch(folder.name):
                 continue
             try:
                 if filesystem.is_dir(folder):
@@ -127,7 +137,7 @@ class DatabaseFiles:
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
-        if may_make and path is not None and self.is_left_over(name) and read_mark(path).group != group:
+        if may_make and path is not None and self.is_left_over(name) and not _has_served(path, group):
             aside = await self.put_aside(name)
             log.warn("databases", f"the folder of {name} was left over from another database, and is {aside}", db=name)
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
@@ -303,6 +313,10 @@ class DatabaseFiles:
             self.copies.kept_folders |= {
                 path for path in filesystem.glob(self._directory, "*") if PUT_ASIDE.fullmatch(path.name)
             }
+
+
+def _has_served(folder: Path, group: str) -> bool:
+    return is_owner(folder, group) or read_mark(folder).group == group
 
 
 def no_key(name: str, tag: str) -> WrongKey:

@@ -16,6 +16,10 @@ from pynori.runtime.files.folders import sync_directory
 _PREFIX: Final = "owner."
 
 
+def is_owner(folder: Path, group_id: str) -> bool:
+    return filesystem.exists(_label(folder, group_id))
+
+
 def has_other_owner(folder: Path, group_id: str) -> bool:
     """Return whether a folder was served for another group. One without a label counts as this group's."""
     return bool(_find_other_labels(folder, group_id))

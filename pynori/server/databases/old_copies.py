@@ -145,6 +145,8 @@ class OldCopies:
         group = group_id(record)
         if is_new and not self._state.driver.guard.may_have_applied(record["Etag"]):
             return False
+        if is_new and not can_be_filled and not self._state.recovery.doubt.is_pending:
+            return False  # The state is up to date, and the folders of missed deletions are marked as left over.
         if not filesystem.exists(path):
             # A strong one serves nothing until it has a copy.
             return can_be_filled and (group not in self.held or self.is_strong(name))

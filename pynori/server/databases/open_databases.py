@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.model.records import Record
+from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import (
@@ -223,11 +223,12 @@ class OpenDatabases:
 
     async def assemble(self, name: str, database: Database) -> OpenDatabase:
         """Create and open the parts of a database. Requests cannot find it yet, and its tasks do not run."""
+        record = self._state.records.get(name)
         try:
-            if database.directory is not None and self._state.records.has(name):
-                await asyncio.to_thread(set_owner, database.directory, self._state.records.group_id(name))
-            if (record := self._state.records.get(name)) is None:
+            if record is None:
                 raise DatabaseDoesNotExist(name)
+            if database.directory is not None:
+                await asyncio.to_thread(set_owner, database.directory, group_id(record))
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
                 tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self._shard_host,
