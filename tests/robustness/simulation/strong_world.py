@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import random
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -194,10 +195,13 @@ class StrongWorld(World):
             mock.patch.object(limits, "STRONG_BACKLOG_SIZE_BYTES_MAX", backlog_bytes),
         ):
             self.note("", str(tuning))
-            result = super().run()
+            return super().run()
+
+    def _count_events(self) -> Counter[str]:
+        counts = super()._count_events()
         for clients in self._histories:
-            result.counts.update(f"{write.kind} {write.outcome.value}" for write in clients.history if write.appends)
-        return result
+            counts.update(f"{write.kind} {write.outcome.value}" for write in clients.history if write.appends)
+        return counts
 
     async def _create(self, server: Server) -> None:
         settings = {strong.SETTING: strong.STRONG if self.plan.is_strong else strong.EVENTUAL}
@@ -224,7 +228,7 @@ class StrongWorld(World):
             super()._work()
             if problems := self._anomalies():
                 raise Broken(problems[0])
-            if not event or self.clients.work.counts[event]:
+            if not event or self._count_events()[event]:
                 return
 
     def _burst(self) -> None:

@@ -135,10 +135,12 @@ class World:
             self.stories.loop.end()
         result.digest = self._hash.hexdigest()
         result.virtual_s = self.time.now
-        result.counts = self.clients.work.counts + Counter(
-            {f"fault: {kind}": count for kind, count in self.faults.counts.items()}
-        )
+        result.counts = self._count_events()
         return result
+
+    def _count_events(self) -> Counter[str]:
+        faults = Counter({f"fault: {kind}": count for kind, count in self.faults.counts.items()})
+        return self.clients.work.counts + faults
 
     def _problems(self) -> list[str]:
         return judge.problems(self)
