@@ -15,7 +15,7 @@ interface Props {
   placeholder: string;
   text: string;
   suggestions: Suggestion[];
-  inputRef?: RefObject<HTMLInputElement>;
+  inputRef?: RefObject<HTMLInputElement | null>;
   onText: (text: string) => void;
   /** The input has got the focus, or was clicked. */
   onOpen: () => void;

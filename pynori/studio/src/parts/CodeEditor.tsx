@@ -178,7 +178,7 @@ function replaceText(view: EditorView, value: string, language: Language): void 
 export function CodeEditor(props: EditorProps) {
   const { value, mark, language, fills, lines = 3 } = props;
   const host = useRef<HTMLDivElement>(null);
-  const view = useRef<EditorView>();
+  const view = useRef<EditorView | undefined>(undefined);
   // This is the text in the editor. It tells the user's own edits from changes of `value` that come from outside.
   const shown = useRef(value);
   const now = useRef(props);

@@ -17,7 +17,7 @@ interface Props {
 /** Shows the button. The download goes on when the user opens another page of the Studio. */
 export function Download({ label, name, call, kind, disabled }: Props) {
   const [isBusy, setBusy] = useState(false);
-  const controller = useRef<AbortController>();
+  const controller = useRef<AbortController | undefined>(undefined);
 
   async function save() {
     controller.current = new AbortController();

@@ -60,7 +60,8 @@ export function Field(props: Omit<FieldSpec, "name"> & { name?: string; onChange
       ) : type === "textarea" ? (
         <textarea {...typed} rows={5} />
       ) : (
-        <input {...typed} type={type} step="any" />
+        // Preact's types accept no choice between kinds of input that have different roles.
+        <input {...typed} type={type as "text"} step="any" />
       )}
       {hint && (
         <small id={`${id}-hint`} class="quiet">

@@ -55,7 +55,7 @@ export function LineChart({
   onZoom,
 }: ChartProps) {
   const host = useRef<HTMLDivElement>(null);
-  const plot = useRef<Plot>();
+  const plot = useRef<Plot | undefined>(undefined);
   const zoomed = useRef(onZoom);
   zoomed.current = onZoom;
   const data: Plot.AlignedData = [x, ...series.map((line) => line.values)];

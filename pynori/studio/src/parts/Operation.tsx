@@ -1,6 +1,6 @@
 // A long operation of a database or of the server: its progress, a button that cancels it, and its end.
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { count, size } from "../format";
 import { route } from "../route";
 import { databasePath, pathOf, refresh, useAnswer } from "../server";
@@ -95,7 +95,7 @@ function Watched<Result>({ id, database, label, onEnd, describePart, children }:
 /** Shows an operation. If the user leaves the page before it ends, its progress moves to the notices. */
 function Followed<Result>(props: Props<Result>) {
   const hasEnded = useRef(false);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const place = () =>
       JSON.stringify([route.value.page, ...["database", "collection", "query"].map((name) => route.value.given[name])]);
     const begun = place();

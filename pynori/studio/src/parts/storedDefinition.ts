@@ -32,7 +32,7 @@ export function conditional(call: Call, version: string | null): Call {
  * fetches it at once. Without a source it is ABSENT. The calling component needs a new key for another source.
  */
 export function useStoredDefinition<Stored>(source?: Source) {
-  const lastingName = useRef<string>();
+  const lastingName = useRef<string | undefined>(undefined);
   const given = { kind: source?.kind, name: lastingName.current ?? source?.name };
   const path = source?.database
     ? databasePath(source.database, "definition", given)

@@ -54,7 +54,7 @@ function Open({ database }: { database: string }) {
 /** Polls the conflicting versions of one document, and shows the editor that merges them. */
 function Conflict({ database, id }: { database: string; id: string }) {
   const answer = useAnswer<string>(versionsCall(database, id), POLL_MS);
-  const last = useRef<string>(); // a poll that fails must not close the editor
+  const last = useRef<string | undefined>(undefined); // a poll that fails must not close the editor
   const response = answer.value ?? last.current;
   last.current = response;
   const versions = useMemo(() => versionsOf(response ?? "{}"), [response]);

@@ -179,7 +179,7 @@ export function NewDocument({ database }: { database: string }) {
   const { collection = suggested } = route.value.given;
   const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
   // The first text is set once, and does not follow later changes of the document from which it was made.
-  const first = useRef<Beginning>();
+  const first = useRef<Beginning | undefined>(undefined);
   if (clone && stored && counters.value) {
     const copying = copyingOf(clone, stored, counters.value.Counters);
     first.current ??= { id: newIdLike(clone), text: stored.text, copying };

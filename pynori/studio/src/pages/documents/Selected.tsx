@@ -51,7 +51,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
     Id: idOf(row),
     ChangeVector: metadata(row, "@change-vector"),
   });
-  const clones = useRef<string[]>();
+  const clones = useRef<string[] | undefined>(undefined);
   function cloning() {
     if (!clones.current) throw new Error("The documents are not loaded yet. Try again in a moment.");
     return { path, body: `{"Commands": [${clones.current}]}` };

@@ -20,7 +20,7 @@ export interface Stored {
 
 /** Loads a document. With `isFollowed` it is polled for changes, unless it is large. */
 export function useStored(database: string, id?: string, isFollowed?: boolean) {
-  const last = useRef<Stored>();
+  const last = useRef<Stored | undefined>(undefined);
   const [isSmall, setSmall] = useState(false);
   const answer = useAnswer<string>(
     id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined,

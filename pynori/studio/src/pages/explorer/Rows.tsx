@@ -35,7 +35,7 @@ type Menu =
 
 /** Keeps the top row in the address, for the browser's Back button and for links. */
 function useTopRow(): { start: number; onTop: (index: number) => void } {
-  const timer = useRef<number>();
+  const timer = useRef<number | undefined>(undefined);
   useEffect(() => () => clearTimeout(timer.current), []);
   function onTop(index: number) {
     const { hash } = location;

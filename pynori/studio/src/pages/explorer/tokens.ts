@@ -38,7 +38,7 @@ export interface Token {
 
 export function tokensOf(word: string): Token[] {
   const tokens: Token[] = [];
-  for (let start = 0; start < word.length; ) {
+  for (let start = 0; start < word.length;) {
     let text = "";
     for (const pattern of PATTERNS) {
       pattern.lastIndex = start;

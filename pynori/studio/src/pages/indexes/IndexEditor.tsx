@@ -69,7 +69,7 @@ function useExample(database: string): Example | undefined {
     Object.entries(value?.Results[0] ?? {}).find(
       ([name, content]) => /^[a-z]\w*$/i.test(name) && typeof content === "string",
     )?.[0] ?? "Name";
-  const example = useRef<Example>();
+  const example = useRef<Example | undefined>(undefined);
   if (value || error) example.current ??= { collection, field };
   return example.current;
 }
