@@ -154,6 +154,6 @@ class BuildWithManual(build_py):
             self.copy_tree("docs", str(Path(self.build_lib, "pynori", "manual")))
 
 
-# On macOS, and from Python 3.14 on, the processes in which Cython translates import this file.
+# The processes in which Cython translates import this file.
 if __name__ == "__main__":
     setup(ext_modules=extensions(), cmdclass={"build_ext": BuildInParallel, "build_py": BuildWithManual})

@@ -12,8 +12,8 @@ has() { command -v "$1" >/dev/null; }
 
 # Prints the Debian packages that a build needs and this machine lacks.
 missing_for_build() {
-    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || {
-        echo "Pynori needs Python 3.11 or later, got: $("$python" --version 2>&1). Set PYTHON to a newer interpreter." >&2
+    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null || {
+        echo "Pynori needs Python 3.14 or later, got: $("$python" --version 2>&1). Set PYTHON to a newer interpreter." >&2
         return 1
     }
     local name compiler="${CC:-gcc}"

@@ -1,5 +1,5 @@
 # Build it in the root of a checkout: docker build --file deploy/Dockerfile --tag pynori .
-FROM python:3.12-slim AS build
+FROM python:3.14-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY pyproject.toml setup.py MANIFEST.in README.md LICENSE NOTICE /source/
 COPY docs /source/docs
@@ -9,7 +9,7 @@ COPY pynori /source/pynori
 ARG EXTRAS=security,kv
 RUN python -m venv /opt/pynori && /opt/pynori/bin/pip install --no-cache-dir "/source[$EXTRAS]"
 
-FROM python:3.12-slim
+FROM python:3.14-slim
 COPY --from=build /opt/pynori /opt/pynori
 RUN useradd --system --uid 10001 --no-create-home pynori && install --directory --owner pynori /data
 ENV PATH=/opt/pynori/bin:$PATH

@@ -1,11 +1,9 @@
 """Settings of all tests: servers do not care how full this machine's disk is. A dead address, and an S3 server."""
 
-import ast
 import contextlib
 import gc
 import os
 import socket
-import sys
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -17,21 +15,6 @@ pytest.register_assert_rewrite("tests.sharding.databases")
 os.environ["PYNORI_STORAGE_FREESPACEWARNPERCENT"] = "0"
 os.environ["PYNORI_STORAGE_FREESPACEREFUSEPERCENT"] = "0"
 os.environ["PYNORI_STORAGE_FREESPACEREFUSEINMB"] = "64"
-
-if sys.version_info < (3, 11, 8):
-    parse = ast.parse
-
-    def parse_undisturbed(*arguments: Any, **keywords: Any) -> Any:
-        """These versions raise SystemError when a finalizer formats a traceback while another source is parsed."""
-        was_enabled = gc.isenabled()
-        gc.disable()
-        try:
-            return parse(*arguments, **keywords)
-        finally:
-            if was_enabled:
-                gc.enable()
-
-    ast.parse = parse_undisturbed
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

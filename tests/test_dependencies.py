@@ -23,7 +23,6 @@ PACKAGES = {
 # These need no requirement: only users who already have them use the fixtures, framework backends and types that import
 # them.
 OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}
-STANDARD = sys.stdlib_module_names | {"annotationlib", "compression"}  # since Python 3.14
 
 
 def imported(folder: Path) -> set[str]:
@@ -31,7 +30,7 @@ def imported(folder: Path) -> set[str]:
     imports = [entry for path in folder.rglob("*.py") for entry in imports_of(path) if not entry.is_relative]
     names = {entry.module.partition(".")[0] for entry in imports}
     own = {path.stem for path in folder.rglob("*.py")} | {path.name for path in folder.rglob("*") if path.is_dir()}
-    third_party = names - STANDARD - own - {"pynori", "pynori_core", "tests", folder.name}
+    third_party = names - sys.stdlib_module_names - own - {"pynori", "pynori_core", "tests", folder.name}
     return {PACKAGES.get(name, name) for name in third_party}
 
 

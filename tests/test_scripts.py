@@ -46,7 +46,7 @@ def test_on_macos_run_needs_no_gnu_tools_and_names_the_compiler(tmp_path: Path) 
 
 def test_run_names_a_python_that_is_too_old(tmp_path: Path) -> None:
     done = run_with(tmp_path, {"old": '[ "$1" = --version ] && echo Python 3.9.2'}, PYTHON="old")
-    assert done.returncode == 1 and "needs Python 3.11 or later, got: Python 3.9.2" in done.stderr
+    assert done.returncode == 1 and "needs Python 3.14 or later, got: Python 3.9.2" in done.stderr
 
 
 @pytest.mark.parametrize(("ratios", "status"), [([2.1], 0), ([2.4, 2.4, 2.4], 1), ([2.4, 2.0], 0)])

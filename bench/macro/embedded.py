@@ -93,7 +93,7 @@ def unique(folder: Path) -> None:
             checked, unchecked = first.collection(User, unique=["email"]), second.collection(User)
             numbers = itertools.count()
 
-            def put_into(users: pynori.Collection[User], numbers: "itertools.count[int]" = numbers) -> None:
+            def put_into(users: pynori.Collection[User], numbers: itertools.count[int] = numbers) -> None:
                 for number in itertools.islice(numbers, CALLS):
                     users.put(user(number))
 

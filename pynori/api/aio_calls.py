@@ -32,7 +32,6 @@ from pynori.api.session import Session
 from pynori.api.watch import Change, Watch
 from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
-from pynori.runtime.scheduling import timeouts
 from pynori.runtime.scheduling.fibers import Fiber
 from pynori.runtime.scheduling.threads import Pool, submit_alone
 from pynori.runtime.system.host import has_socket_sets
@@ -59,7 +58,7 @@ def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
     return documented
 
 
-def awaited(
+def awaited[**P, T](
     blocking: Callable[Concatenate[Any, P], T], kind: Kind = "other", in_thread: bool = False
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
     """Return a coroutine method that passes a blocking one to `Calls.run`. Its class needs `sync` and `_calls`."""
@@ -83,7 +82,7 @@ def may_block(values: object) -> bool:
     return type(values) not in (list, tuple, set, range)
 
 
-def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+def immediate[**P, T](blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
     """Return a plain method that calls a blocking method on `self.sync` directly. Use it for methods that never
     wait.
     """
@@ -112,7 +111,7 @@ class _FiberSlots(threading.local):
 async def admit(order: WriteOrder) -> None:
     """Wait for cancelled writes before a write takes a thread or a fiber, which they may need. Raises Overloaded."""
     try:
-        async with timeouts.timeout(order.timeout_ms / 1_000):
+        async with asyncio.timeout(order.timeout_ms / 1_000):
             await wait_for_calls(order)
     except TimeoutError:
         raise Overloaded(STILL_RUNS) from None
@@ -279,7 +278,7 @@ class Calls:
 
     async def _fetch_items(
         self, begin: Callable[[], Iterator[T]], in_thread: bool, first_kind: Kind
-    ) -> AsyncGenerator[T, None]:
+    ) -> AsyncGenerator[T]:
         chunk_length = limits.SCAN_DOCUMENTS_STEP
 
         def read_first() -> tuple[Iterator[T], list[T]]:

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, It
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from pynori import limits
 from pynori.api.aio_calls import AsyncWatch, Calls, immediate, like, may_block
@@ -32,8 +32,6 @@ from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 if TYPE_CHECKING:
     from pynori.api.schemas import SchemaReport
-
-T = TypeVar("T")
 
 
 class AsyncBatch:
@@ -69,7 +67,7 @@ class AsyncBatch:
             await self.commit()
 
 
-class AsyncCollection(Generic[T]):
+class AsyncCollection[T]:
     """The asyncio form of `Collection`. Iterate over it with `async for`.
 
     Functions passed to `update` and `migrate` are ordinary functions, and run in a thread. `put_many` also accepts an
@@ -291,7 +289,7 @@ class AsyncCollection(Generic[T]):
         return await self._calls.write(self.sync.delete, id, expected_change_vector=expected_change_vector, batch=into)
 
 
-class _Feed(Generic[T]):
+class _Feed[T]:
     """Turns an async iterator into a blocking one, for `put_many` in its thread.
 
     The thread asks the event loop for a chunk of items at a time. `close` cancels the pending request.

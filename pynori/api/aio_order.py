@@ -12,13 +12,12 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from pynori.api.long_writes import LongWrite
 from pynori.api.write_order import Leftover, Leftovers, Preparation, WriteOrder, admitted_by, current_preparation
 from pynori.runtime.scheduling.fibers import advance_fibers
 
-T = TypeVar("T")
 _LOOP_CHECK_S: Final = 0.1  # An event loop tells nobody that it has stopped.
 
 
@@ -97,7 +96,7 @@ class _Shutdown(threading.local):
         return self._leftovers
 
 
-async def _wait_when_closed(leftovers: Leftovers) -> AsyncGenerator[None, None]:
+async def _wait_when_closed(leftovers: Leftovers) -> AsyncGenerator[None]:
     try:
         yield
     finally:
@@ -107,7 +106,7 @@ async def _wait_when_closed(leftovers: Leftovers) -> AsyncGenerator[None, None]:
 _shutdown = _Shutdown()
 
 
-class Outcome(asyncio.Future[None], Generic[T]):
+class Outcome[T](asyncio.Future[None]):
     """The future that a task awaits for its call. `take` then gives the call's result."""
 
     leftovers: Sequence[Leftovers] = ()  # which the call joins if it is cancelled

@@ -7,7 +7,7 @@ method from the blocking one, and `like` copies only its docstring.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from pynori import limits
 from pynori.api.aio_calls import Calls, awaited, like
@@ -21,7 +21,7 @@ from pynori.api.results import Results
 T = TypeVar("T")
 
 
-async def _counted(calls: Calls, query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
+async def _counted[T](calls: Calls, query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
     """Run a query, and compute its `total` now if that is likely to be used, since an attribute cannot be awaited."""
     results = await calls.query(query, *fields)
     if results.count_ahead is not None:
@@ -30,7 +30,7 @@ async def _counted(calls: Calls, query: Callable[..., Results[T]], *fields: Fiel
     return results
 
 
-class _Async(Generic[T]):
+class _Async[T]:
     def __init__(self, blocking: T, calls: Calls) -> None:
         self.sync = blocking
         self._calls = calls
@@ -58,7 +58,7 @@ class AsyncSelection(_Async[Selection[T]]):
     def __aiter__(self) -> AsyncIterator[T]:
         return AsyncIteration(self._fetch_objects())
 
-    async def _fetch_objects(self) -> AsyncGenerator[T, None]:
+    async def _fetch_objects(self) -> AsyncGenerator[T]:
         for each in await self._calls.query(iter, self.sync):
             yield each
 
@@ -145,7 +145,7 @@ class AsyncAttachments(_Async[Attachments]):
         """Iterate over the content of an attachment in pieces, with `async for`."""
         return AsyncIteration(self._fetch_pieces(name))
 
-    async def _fetch_pieces(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def _fetch_pieces(self, name: str) -> AsyncGenerator[bytes]:
         with await self._calls(self.sync.open, name) as file:
             while piece := await self._calls(file.read, limits.ATTACHMENT_READ_SIZE_BYTES):
                 yield piece

@@ -187,7 +187,7 @@ def _array(values: list[Any], notes: ColumnNotes, kind: Any = Any) -> Any:
                 values,
                 pa.float64() if kind is float and bool not in value_types else PLAIN_TYPES[frozenset(value_types)],
             )
-        except (OverflowError, pa.ArrowException):
+        except OverflowError, pa.ArrowException:
             return _json_texts(values, notes)
     if depth == NESTING_MAX or value_types not in ({list}, {dict}):
         return _json_texts(values, notes)
@@ -272,7 +272,7 @@ def _json_texts(values: list[Any], notes: ColumnNotes) -> Any:
 
 def rows_of(
     table: Any, vectors: Container[str] = (), written: Container[str] | None = None
-) -> Generator[dict[str, Any], None, None]:
+) -> Generator[dict[str, Any]]:
     """Yield the rows of a data frame, or of anything with `__arrow_c_stream__`, as dicts. Raises InvalidArgument.
 
     `vectors` names the columns whose cells may be yielded as NumPy arrays instead of lists. `written` names those
@@ -295,9 +295,7 @@ def rows_of(
         raise InvalidArgument(f"the table cannot be read: {error}") from error
 
 
-def _rows_of_stream(
-    table: Any, vectors: Container[str], written: Container[str] | None
-) -> Generator[dict[str, Any], None, None]:
+def _rows_of_stream(table: Any, vectors: Container[str], written: Container[str] | None) -> Generator[dict[str, Any]]:
     with pa.RecordBatchReader.from_stream(table) as reader:
         # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
         # filtered frame, and is dropped.

@@ -288,7 +288,7 @@ class _Turns(Locked):
             return self._by_key.setdefault(key, threading.RLock())
 
 
-def _retry_in_turn(turn: threading.RLock, attempt: Callable[[], T], tries_max: int) -> T:
+def _retry_in_turn[T](turn: threading.RLock, attempt: Callable[[], T], tries_max: int) -> T:
     for tries_left in reversed(range(tries_max)):
         try:
             turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)

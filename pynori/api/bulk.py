@@ -334,7 +334,7 @@ class BulkPut:
             return _Encoded(bodies, None)
         try:
             return _Encoded(bodies, list(map(attrgetter("key"), map(_key_decoder(self._column), bodies))))
-        except (msgspec.DecodeError, TypeError, ValueError):
+        except msgspec.DecodeError, TypeError, ValueError:
             return None
 
     def _encode_captured(self, rows: Sequence[_Captured]) -> _Encoded | None:

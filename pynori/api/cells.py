@@ -314,7 +314,7 @@ def is_json(cell: Any) -> bool:
     """Return whether a cell is a string with the JSON of a value other than null."""
     try:
         return type(cell) is str and cell[:1] in '"{[-0123456789tf' and msgspec.json.decode(cell) is not None
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return False
 
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from pynori import limits
 from pynori.api import edits, frameworks, queries
@@ -56,7 +56,6 @@ if TYPE_CHECKING:
     from pynori.api.querying.selection import Match, Selection
     from pynori.api.schemas import SchemaReport
 
-T = TypeVar("T")
 UniqueFields = Sequence[str | Sequence[str] | Unique] | Unique
 
 
@@ -66,7 +65,7 @@ class Table(Protocol):
     def __arrow_c_stream__(self) -> Any: ...
 
 
-class Collection(Generic[T]):
+class Collection[T]:
     """The documents of one collection, as dicts or as instances of a class. Returned by `Database.collection`.
 
     A collection never reads or changes documents of another collection. It supports `len(products)`,
@@ -318,7 +317,7 @@ class Collection(Generic[T]):
         if ttl is not None:
             try:
                 due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=ttl))
-            except (TypeError, ValueError, OverflowError):
+            except TypeError, ValueError, OverflowError:
                 raise InvalidArgument(
                     f"ttl must be a timedelta or seconds, before the year 10000, got {ttl!r}"
                 ) from None
@@ -764,7 +763,7 @@ class Collection(Generic[T]):
         return []
 
 
-def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Generator[T, None, None]:
+def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Generator[T]:
     """Yield the objects of a scan, and pass the error of each document that does not fit its class to `on_error`."""
     while True:
         try:

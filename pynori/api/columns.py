@@ -138,7 +138,7 @@ def _properties_of(documents: Sequence[msgspec.Raw]) -> tuple[list[Any], dict[st
     """Return the ids, and the values of each property by its name, with None where a document lacks it."""
     try:
         return _by_structs(documents, _names_in(documents[:SAMPLE_ROWS]))
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         # A document after the sample has further properties, or a name is not allowed in a struct.
         rows = [decode(bytes(document)) for document in documents]
     ids = [row.get(METADATA, {}).get("@id") for row in rows]

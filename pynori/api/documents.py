@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 import msgspec
@@ -45,11 +45,10 @@ if TYPE_CHECKING:
     from pynori.api.querying.paths import FieldPath
     from pynori.api.records import Stored, Written
 
-T = TypeVar("T")
 Change = Callable[[Any], object]
 
 
-class Documents(Generic[T]):
+class Documents[T]:
     """The documents of the collection `name`. The name "" stands for all collections, and has no short keys."""
 
     expiries: Expiries | None = None  # set for the session of a transaction

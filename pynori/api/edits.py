@@ -48,7 +48,7 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if len(encoded) > PLAN_SIZE_BYTES_MAX:
         return None

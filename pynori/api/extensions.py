@@ -10,7 +10,7 @@ import io
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, BinaryIO, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 from pynori import limits
 from pynori.api.backend import Operations
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     import numpy
     from numpy.typing import NDArray
 
-T = TypeVar("T")
 # The start of the year 1 and the end of the year 9999, in milliseconds since 1970.
 TIME_MIN_MS, TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999
 
@@ -47,7 +46,7 @@ class Attachment(NamedTuple):
     hash: str
 
 
-class Revision(NamedTuple, Generic[T]):
+class Revision[T](NamedTuple):
     """An earlier or the current version of a document.
 
     Attributes:

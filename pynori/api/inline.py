@@ -8,11 +8,8 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from pynori import limits
-
-T = TypeVar("T")
 
 
 class NeedsThread(BaseException):
@@ -47,7 +44,7 @@ class _InlineRead(threading.local):
 inline_read = _InlineRead()
 
 
-def run_inline(read: Callable[[], T]) -> T:
+def run_inline[T](read: Callable[[], T]) -> T:
     """Return the result of a read that can be repeated. Raises NeedsThread."""
     try:
         inline_read.budget = Budget()

@@ -19,10 +19,10 @@ def incomplete_error(cause: type[BaseException]) -> PynoriError:
     return DatabaseClosed(message) if cause is DatabaseClosed else OperationFailed(message)
 
 
-class AsyncIteration(AsyncGenerator[T, None]):
+class AsyncIteration(AsyncGenerator[T]):
     """The items of a generator. After an error or a cancellation, each further step raises an error."""
 
-    def __init__(self, items: AsyncGenerator[T, None]) -> None:
+    def __init__(self, items: AsyncGenerator[T]) -> None:
         self._items = items
         self._failure: type[BaseException] | None = None
 

@@ -22,7 +22,7 @@ from decimal import Decimal
 from functools import cached_property, lru_cache, partial
 from itertools import repeat
 from operator import contains, eq
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, TypeVar, get_args
 from uuid import UUID
 
 import msgspec
@@ -72,7 +72,7 @@ T = TypeVar("T")
 Key = str | int | UUID  # a whole id, or what follows the prefix of its collection
 
 
-class Model(Generic[T]):
+class Model[T]:
     """The model of a collection without a class, whose documents are dicts. It is also the base class of
     `ClassModel`.
     """
@@ -727,7 +727,7 @@ class ClassModel(Model[T]):
         try:
             value = self._build_object(stored, id)
             before = self.dump(value)
-        except (DocumentDoesNotFit, InvalidArgument):
+        except DocumentDoesNotFit, InvalidArgument:
             return assigned
         baseline = Baseline(stored, before, self.layout(value, stored, before))
         return {name: baseline.with_equal_items([name], text) for name, text in assigned.items()}
@@ -736,7 +736,7 @@ class ClassModel(Model[T]):
         """Apply `with_upgraded_fields` for the document's own class, unless the stored document cannot be read."""
         try:
             shape = shape_of(type(self._build_object(stored, id))) or self.shapes[0]
-        except (DocumentDoesNotFit, LookupError):  # the update repairs it
+        except DocumentDoesNotFit, LookupError:  # the update repairs it
             return updated
         return with_upgraded_fields(shape, stored, updated, changed, partial(self.reread, id=id))
 
@@ -831,7 +831,7 @@ class ClassModel(Model[T]):
             members[self._id.name] = id
             try:
                 setattr(value, self._id.attribute, id)
-            except (AttributeError, ValueError):  # a frozen object stays as it is
+            except AttributeError, ValueError:  # a frozen object stays as it is
                 return
 
     def note_fixed_id(self, value: Any, members: Members, stored: Members) -> None:
@@ -879,7 +879,7 @@ def _class_model(kind: Any) -> ClassModel[Any]:
     return ClassModel(kind)
 
 
-def register_type(kind: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
+def register_type[T](kind: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
     """Teach Pynori to store a type of your own. Call it before creating the collections that use the type.
 
     Example: `pynori.register_type(Fraction, str, Fraction)`.
@@ -977,6 +977,6 @@ def _unwritable_field_hint(value: Any, error: Exception) -> str:
     for name, field_value in fields.items():
         try:
             to_json({"": field_value} if field_value is not msgspec.UNSET else None)
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             return f" - in `{name}`"
     return ""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, cast, get_args, overload
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, cast, get_args, overload
 
 import msgspec
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     import pandas
     from numpy.typing import NDArray
 
-T = TypeVar("T")
 Other = TypeVar("Other")
 
 
@@ -64,7 +63,7 @@ def _read_as(kind: type[Any], stored: Stored) -> Any:
     return model_of(kind).read(stored)
 
 
-class _Rows(Generic[T]):
+class _Rows[T]:
     """The objects of some results, built at their first use.
 
     `read` builds the object of a whole document, and `read_part` that of a projection or a group.
@@ -105,7 +104,7 @@ class _IndexName(str):
         return str, (str.__str__(self),)
 
 
-class Results(Generic[T]):
+class Results[T]:
     """The results of a query: a read-only sequence held in memory, and an Arrow table for data frame libraries.
 
     The rows of a `select` are dicts; `of` converts them to a class.

@@ -176,7 +176,7 @@ class RowTarget:
         try:
             value = model.read(self.stored)
             before = model.dump(value)
-        except (DocumentDoesNotFit, InvalidArgument):  # The row may repair the document.
+        except DocumentDoesNotFit, InvalidArgument:  # The row may repair the document.
             return
         current = model.current(self.members)
         baseline = Baseline(current, before, model.layout(value, current, before))

@@ -18,7 +18,7 @@ from copy import deepcopy
 from decimal import Decimal
 from functools import cached_property, partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 import msgspec
 
@@ -60,7 +60,7 @@ Paths = str | Sequence[str]
 _ADDED_COMMANDS_MAX = 1_000  # room in a batch for what hooks and the database add, such as guards and a receipt
 
 
-class Lazy(Generic[T]):
+class Lazy[T]:
     """A deferred read. It is sent with the session's next request, together with all other deferred reads."""
 
     def __init__(self, compute: Callable[[], T]) -> None:

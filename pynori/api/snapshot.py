@@ -8,7 +8,7 @@ it when it ends.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar
 
 from pynori.api.closing import Closing
 from pynori.api.document import Document
@@ -18,7 +18,6 @@ from pynori.documents.conflict_check import require_no_conflicts
 from pynori.errors import InvalidArgument, PositionTooOld, engine_errors, from_engine, with_our_errors
 from pynori.runtime.threadsafe.cache import LruCache
 
-Found = TypeVar("Found")
 Other = TypeVar("Other")
 SCAN_COUNT_MAX = 2**61  # No database has more documents, and the sum of two such counts fits 64 bits.
 _UNFINISHED_READS_KEPT = 1_024
@@ -44,7 +43,7 @@ class SnapshotSource(Protocol):
     def items_since(self, etag: int, *, ends_snapshot: bool) -> ScanSource: ...
 
 
-class Scan(Closing, Iterator[Found], Generic[Found]):
+class Scan[Found](Closing, Iterator[Found]):
     """A streaming iterator over a snapshot. It is not thread-safe."""
 
     __slots__ = ("_database", "_failure", "_made_of", "_scan")

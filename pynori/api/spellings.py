@@ -54,7 +54,7 @@ def source_of(value: Any) -> bytes:
     """Return JSON that has the spellings of a value's numbers. It has none if the value cannot be encoded."""
     try:
         return _encode(value)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return b"{}"
 
 

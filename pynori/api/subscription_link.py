@@ -110,7 +110,7 @@ class Link:
                     self._connect(deadline_ms)
                     deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
                 return self._read_batch(deadline_ms)
-            except (_Finished, DatabaseClosed):
+            except _Finished, DatabaseClosed:
                 break
             except (OSError, Unavailable, RequestTimeout) as error:
                 self._disconnect()

@@ -19,7 +19,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from datetime import datetime
 from functools import cached_property
-from typing import Any, Generic, Literal, Self, TypeVar
+from typing import Any, Literal, Self, TypeVar
 
 import msgspec
 
@@ -96,7 +96,7 @@ class _Marked(msgspec.Struct, gc=False):
     marks: _Marks = msgspec.field(name="@metadata")
 
 
-class SubscriptionItem(Generic[T]):
+class SubscriptionItem[T]:
     """One document of a batch.
 
     Attributes:
@@ -136,7 +136,7 @@ class SubscriptionItem(Generic[T]):
         return f"SubscriptionItem({self.id!r})"
 
 
-class _Items(Generic[T]):
+class _Items[T]:
     def __init__(self, messages: Sequence[Message], model: Model[T], link: Link) -> None:
         self.items = [SubscriptionItem(each, model) for each in messages]
         self._link = link
@@ -183,7 +183,7 @@ class AsyncSubscriptionBatch(_Items[T]):
         return await asyncio.to_thread(self._acknowledge)
 
 
-class Subscription(Closing, Generic[T]):
+class Subscription[T](Closing):
     """A worker of a data subscription. Iterating over it connects, and yields a `SubscriptionBatch` at a time.
 
     A batch is acknowledged when the loop asks for the next one. After an exception or a `break` it is delivered again.
@@ -269,7 +269,7 @@ class Subscription(Closing, Generic[T]):
             link.close()
 
 
-class AsyncSubscription(Generic[T]):
+class AsyncSubscription[T]:
     """The asyncio form of `Subscription`: use `async for`. A cancelled loop does not acknowledge its batch."""
 
     def __init__(self, calls: Calls, begin: Callable[[], Subscription[T]]) -> None:

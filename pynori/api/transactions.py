@@ -50,7 +50,7 @@ _REFUSALS = (Conflict, DocumentDoesNotExist, DocumentDoesNotFit, Forbidden, Inva
 _now_ms = SystemClock().monotonic_ms
 
 
-def _call_within(transactions: tuple[Running, ...], function: Callable[[], T]) -> T:
+def _call_within[T](transactions: tuple[Running, ...], function: Callable[[], T]) -> T:
     """Call a function with `running_transactions` set to `transactions`.
 
     This is not a context manager, because a KeyboardInterrupt could skip its exit and leave the thread marked.

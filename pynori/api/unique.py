@@ -194,9 +194,7 @@ def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, 
     return completed
 
 
-def _read_suspects(
-    documents: Documents[Any], rules: list[UniqueRule], needs_class: bool
-) -> Generator[Stored, None, None]:
+def _read_suspects(documents: Documents[Any], rules: list[UniqueRule], needs_class: bool) -> Generator[Stored]:
     """Yield each document that may be a duplicate once. Unless the writer knows them, that is the whole collection."""
     backend = documents.database.backend
     ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in rules]

@@ -147,7 +147,7 @@ class Upsert:
             if error.has_more_owners and tuple(error.fields) == self._fields:
                 raise
             duplicate = error
-        except (AlreadyExists, CollectionMismatch):  # The object's own id counts only without an owner.
+        except AlreadyExists, CollectionMismatch:  # The object's own id counts only without an owner.
             if (owner := self._find_owner()) is None:
                 raise
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))

@@ -16,7 +16,7 @@ import threading
 from collections import deque
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Generic, Literal, TypeVar
+from typing import Literal, TypeVar
 
 from pynori import limits
 from pynori.api.closing import Closing
@@ -31,7 +31,7 @@ T = TypeVar("T")
 _now_ms = SystemClock().monotonic_ms
 
 
-class Change(Generic[T]):
+class Change[T]:
     """One entry of a change feed.
 
     Attributes:

@@ -35,7 +35,7 @@ def written_form_test(model: Model[Any]) -> Callable[[bytes], bool] | None:
     """Return the test for the documents of a class, or None if only its objects can tell."""
     try:
         kind = _annotation_of(msgspec.json.decode(type_of(model)))
-    except (NeedsClient, ValueError):  # A struct does not allow every name.
+    except NeedsClient, ValueError:  # A struct does not allow every name.
         return None
     return partial(_passes, msgspec.json.Decoder(kind).decode)
 
@@ -59,7 +59,7 @@ def _columns_test(columns: tuple[tuple[str, Any, bool], ...]) -> Callable[[bytes
                 return None
             properties.append((name, ("optional", tree) if may_be_null else tree, False))
         return partial(_passes, msgspec.json.Decoder(_annotation_of(("class", properties))).decode)
-    except (NeedsClient, ValueError):
+    except NeedsClient, ValueError:
         return None
 
 

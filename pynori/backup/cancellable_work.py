@@ -10,12 +10,11 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Any, TypeVar
+from typing import Any
 
 from pynori.errors import OperationCanceled
 from pynori.runtime.scheduling.threads import stand_back
 
-T = TypeVar("T")
 Check = Callable[[], object]  # called between two steps; it raises to end the work
 CHECK_S = 0.1  # between two checks of a thread that waits for the event loop
 
@@ -24,7 +23,7 @@ def go_on() -> None:
     """Do nothing. This is the default check, which never ends the work."""
 
 
-async def in_own_thread(work: Callable[[Check], T], check: Check = go_on, nice: int = 0) -> T:
+async def in_own_thread[T](work: Callable[[Check], T], check: Check = go_on, nice: int = 0) -> T:
     """Call `work` with a check in a new thread, and return its result. `nice` lowers the thread's priority.
 
     If this coroutine is cancelled, the work ends at its next check, and the coroutine waits for that.
@@ -47,7 +46,7 @@ async def in_own_thread(work: Callable[[Check], T], check: Check = go_on, nice: 
         raise
 
 
-def wait_on_loop(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop, check: Check) -> T:
+def wait_on_loop[T](work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop, check: Check) -> T:
     """Run a coroutine on an event loop, and block until its end. A check that raises cancels it."""
     running = asyncio.run_coroutine_threadsafe(work, loop)
     try:

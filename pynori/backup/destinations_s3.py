@@ -287,7 +287,7 @@ def _authorities() -> bytes | None:
         raise StorageFailed(f"AWS_CA_BUNDLE names {path}, which cannot be read: {error.strerror}") from None
 
 
-def _result(request: Future[T]) -> T:
+def _result[T](request: Future[T]) -> T:
     """Wait for a request, and raise if the current job is cancelled meanwhile."""
     while not wait([request], limits.BUCKET_CHECK_MS / 1_000).done:
         jobs.check()

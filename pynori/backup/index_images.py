@@ -35,7 +35,7 @@ _LAST_TXN: Final = 2**63  # Later than any transaction, so `accept_loss_after` a
 _PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # The path `folder/file` with which a piece begins.
 
 
-def image_pieces(source: Source) -> Generator[bytes, None, None]:
+def image_pieces(source: Source) -> Generator[bytes]:
     """Yield the images of all indexes as pieces of the type INDEX. Raises OSError."""
     for index in list(IndexFolders(source.index_directory, source.database_id).entries()):
         with _temporary_folder_in(index.parent) as copy:
@@ -49,7 +49,7 @@ def image_pieces(source: Source) -> Generator[bytes, None, None]:
 
 @contextmanager
 def _temporary_folder_in(parent: Path) -> Iterator[Path]:
-    # From Python 3.12 on, tempfile returns a path without "..", which is another place if that has followed a link.
+    # tempfile returns a path without "..", which is another place if that has followed a link.
     folder = parent / Path(tempfile.mkdtemp(prefix=".snapshot-", dir=parent)).name
     try:
         yield folder

@@ -84,5 +84,5 @@ def _next_time(expression: str, zone: str, either_day: bool, after: datetime) ->
 def _zone(name: str) -> tzinfo:
     try:
         return UTC if name in ("", "UTC") else ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise InvalidArgument(f"the time zone must be an IANA name such as Europe/Berlin, got {name[:60]!r}") from None

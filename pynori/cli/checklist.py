@@ -74,5 +74,5 @@ def ask_prometheus(url: str) -> Prometheus:
             return Prometheus(instances, {rule["name"]: rule["query"] for group in groups for rule in group["rules"]})
     except (ServerNotReachable, RequestFailed, PynoriError) as error:
         return Prometheus(error=f"Prometheus at {url} cannot be asked: {error}")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return Prometheus(error=f"{url} does not respond like Prometheus")

@@ -147,7 +147,7 @@ def _stream_of(source: str, order: RestoreOrder) -> Iterator[Iterator[bytes]]:
         yield chain([next(pieces)], pieces)  # A refusal by the source ends the program before the target is asked.
 
 
-def _download(url: str, name: str, body: bytes) -> Generator[bytes, None, None]:
+def _download(url: str, name: str, body: bytes) -> Generator[bytes]:
     with server_at(node_with(url, name), limits.DUMP_ANSWER_WAIT_MS) as client:
         yield from filter(None, client.stream("POST", database_path(name, "/admin/backup/stream"), body))
 

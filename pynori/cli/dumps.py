@@ -229,7 +229,7 @@ class RemoteDump:
         """
         try:
             yield
-        except (ServerNotReachable, BrokenFile):
+        except ServerNotReachable, BrokenFile:
             with suppress(RequestFailed):
                 self.result()
             raise

@@ -32,7 +32,7 @@ def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[
     return click.option(flag, metavar="FILE", expose_value=False, callback=keep, required=required, help=sentence)
 
 
-def with_keys(command: Command) -> Command:
+def with_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Give a subcommand the options that `key_of` reads."""
     command = key_option("--master-key-file", "The master key of a server, for the folders in its data directory.")(
         command

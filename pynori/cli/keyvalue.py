@@ -16,7 +16,7 @@ import msgspec
 from pynori import errors, limits
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.server import Verb, tls_keywords, with_tls
+from pynori.cli.server import tls_keywords, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes, show_cells
 from pynori.kv import Client, Namespace, Version, connect
 from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S
@@ -50,7 +50,7 @@ def _version(context: click.Context, option: click.Parameter, text: str | None) 
 _IF_MATCH = click.option("--if-match", metavar="VERSION", callback=_version, help="Only if the key has this version.")
 
 
-def _with_address(verb: Verb) -> Verb:
+def _with_address[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     options: tuple[Callable[[Verb], Verb], ...] = (
         with_tls,
         click.option("--timeout", default=f"{DEFAULT_TIMEOUT_S:g}s", callback=_seconds, metavar="DURATION",
@@ -63,7 +63,7 @@ def _with_address(verb: Verb) -> Verb:
     return verb
 
 
-def _with_server(verb: Verb) -> Verb:
+def _with_server[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     """Add the options of the subcommands that take keys."""
     base64 = click.option(
         "--base64", "is_base64", is_flag=True, help="The keys and values in the arguments are base64."

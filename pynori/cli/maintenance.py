@@ -409,7 +409,7 @@ def _is_reached(address: str, tag: str) -> bool:
     with server_at(address, limits.NODE_QUESTION_MS) as client:
         try:
             return bool(client.get_json("/cluster/topology")["NodeTag"] == tag)
-        except (RequestFailed, ServerNotReachable):
+        except RequestFailed, ServerNotReachable:
             return False
 
 

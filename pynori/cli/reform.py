@@ -143,7 +143,7 @@ def _responds(url: str, topology_id: str) -> bool:
     try:
         with HttpClient(url, limits.NODE_QUESTION_MS) as client:
             return bool(client.get_json("/cluster/topology")["Topology"]["TopologyId"] == topology_id)
-    except (RequestFailed, ServerNotReachable, ValueError, KeyError, TypeError):
+    except RequestFailed, ServerNotReachable, ValueError, KeyError, TypeError:
         return True
 
 

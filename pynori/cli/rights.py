@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
-
-from pynori.cli.server import Verb
 
 CLEARANCES = {"user": "ValidUser", "operator": "Operator", "cluster-admin": "ClusterAdmin"}
 _OPTIONS = (
@@ -24,7 +22,7 @@ _OPTIONS = (
 )
 
 
-def with_rights(verb: Verb) -> Verb:
+def with_rights[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     """Give a subcommand the options whose values `rights_of` takes."""
     for option in reversed(_OPTIONS):
         verb = option(verb)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import click
 
@@ -18,8 +18,6 @@ from pynori.limits import CLIENT_TIMEOUT_MS, NODE_QUESTION_MS
 from pynori.runtime.files.studio_files import START
 from pynori.runtime.net.address import SERVER, Address, host_and_path, with_scheme
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
-
-Verb = TypeVar("Verb", bound=Callable[..., Any])
 
 _TLS = "pynori.tls"  # the key of the options below in click's context
 _TLS_OPTIONS = {
@@ -49,7 +47,7 @@ _URL = click.option(
 )
 
 
-def with_tls(verb: Verb) -> Verb:
+def with_tls[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     """Add the options for certificates to a subcommand. It reads them with `tls_keywords`, not as parameters."""
 
     def keep(context: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -64,7 +62,7 @@ def with_tls(verb: Verb) -> Verb:
     return verb
 
 
-def URL(verb: Verb) -> Verb:
+def URL[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     """Give a verb the option `--url`, and those for certificates."""
     return _URL(with_tls(verb))
 

@@ -38,7 +38,7 @@ def _parse_expiration(context: click.Context, option: click.Parameter, text: str
     try:
         duration = timedelta(**{_UNITS[text[-1]]: float(text[:-1])})
         return (SystemClock().now() + duration).isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise click.BadParameter(f"it must be a duration such as 12h or 90d, or a timestamp, got '{text}'") from None
 
 

@@ -231,7 +231,7 @@ class Discovery:
                 for shard in topology.shards:
                     shard.url = str(Address.parse(shard.url).secure())
             addresses = [Address.parse(instance.url) for instance in topology.nodes]
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             raise NoAnswer(f"{node.url} returned no topology: {reply.error()}", False) from None
         if not addresses:
             raise NoAnswer(f"{node.url} lists no node for the database", False)

@@ -48,7 +48,7 @@ class ServerEdits:
             response = writes.post(self._router, self._database, "/bulk_docs/edit", body, wait_ms, _read)
         except writes.NotStrong:
             return None
-        except (RouteNotFound, NotSupportedInSharding):
+        except RouteNotFound, NotSupportedInSharding:
             self._are_refused = True
             return None
         if response.is_declined:
@@ -68,7 +68,7 @@ class ServerEdits:
             upserted = writes.post(self._router, self._database, "/bulk_docs/upsert", body, 0, _read_upserted)
         except writes.NotStrong:
             return None
-        except (RouteNotFound, NotSupportedInSharding):
+        except RouteNotFound, NotSupportedInSharding:
             self._are_refused = True
             return None
         return upserted if upserted.id else None

@@ -39,7 +39,7 @@ def check_build(url: str, body: bytes) -> None:
     """Raise ProtocolMismatch if the response to `BUILD_PATH` is that of Pynori with another number, or with none."""
     try:
         build = msgspec.json.decode(body, type=_Build)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return
     if build.pynori_version:
         peer = f"the server at {url}"

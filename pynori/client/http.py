@@ -237,7 +237,7 @@ def _failure(status: int, content: bytes, code: str) -> RequestFailed:
     """
     try:
         body = msgspec.json.decode(content)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         body = None
     if not isinstance(body, dict):
         return RequestFailed(

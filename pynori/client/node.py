@@ -67,7 +67,7 @@ class Reply(msgspec.Struct):
     status: int
     fields: dict[str, str]
     body: bytes
-    pieces: Generator[bytes, None, None] | None = None
+    pieces: Generator[bytes] | None = None
 
     def json(self) -> Any:
         return msgspec.json.decode(self.body)
@@ -78,7 +78,7 @@ class Reply(msgspec.Struct):
         """
         try:
             error_json = msgspec.json.decode(self.body, type=dict[str, Any])
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             error_json = {}
         message = str(
             error_json.get("Message") or f"the response is {self.status} {self.body[:200].decode(errors='replace')}"
@@ -259,7 +259,7 @@ class Node:
             raise NoAnswer(str(error), False) from error
         return Connection(connected, self._address, self._tls)
 
-    def _pieces(self, connection: Connection) -> Generator[bytes, None, None]:
+    def _pieces(self, connection: Connection) -> Generator[bytes]:
         """Yield the body of a streamed response, and then release the connection.
 
         `send` takes the first, empty piece.

@@ -78,7 +78,7 @@ def write_reserved(
         results = write()
         released = dict.fromkeys(ids, Reservation())
         return results
-    except (OutcomeNotKnown, TimeoutExpired):
+    except OutcomeNotKnown, TimeoutExpired:
         released = {}  # The write may be stored, so its values stay in doubt.
         raise
     finally:

@@ -294,7 +294,7 @@ class Router:
                 self._refresh(node)
             if "refresh-client-configuration" in head:
                 self._configure(node)
-        except (NoAnswer, DatabaseDoesNotExist, Forbidden):  # The next response says it again.
+        except NoAnswer, DatabaseDoesNotExist, Forbidden:  # The next response says it again.
             pass
         return reply
 
@@ -481,7 +481,7 @@ class Router:
         timeout_ms = min(self.options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
             vector = self._ask_vector(node, timeout_ms)
-        except (NoAnswer, KeyError, msgspec.DecodeError):
+        except NoAnswer, KeyError, msgspec.DecodeError:
             node.has_failed = True
             return
         node.answer_ms = (node.answer_ms + _now_ms() - began_ms) / 2

@@ -137,9 +137,7 @@ def _slice(texts: Iterator[msgspec.Raw], skip: int, end: int | None) -> Iterator
     next(texts, None)  # This reads the end of the response, if the server has stopped there too.
 
 
-def _while_open(
-    router: Router, pieces: Generator[bytes, None, None], texts: Iterator[msgspec.Raw]
-) -> Generator[msgspec.Raw, None, None]:
+def _while_open(router: Router, pieces: Generator[bytes], texts: Iterator[msgspec.Raw]) -> Generator[msgspec.Raw]:
     with closing(pieces):
         for text in texts:
             router.check_open()

@@ -52,10 +52,10 @@ class Stager:
         document_id = transaction.commands[0].id
         try:
             return self._send(body.json, document_id)
-        except (PayloadTooLarge, msgspec.DecodeError):
+        except PayloadTooLarge, msgspec.DecodeError:
             self._is_refused = True
             return body
-        except (PynoriError, NoAnswer):
+        except PynoriError, NoAnswer:
             return body
 
     def _send(self, json: bytes, document_id: str) -> BulkBody:

@@ -73,7 +73,7 @@ class UniqueWrites:
         for wait_ms in _WAITS_MS:
             try:
                 return attempt(self._duties)
-            except (PreconditionFailed, IndexDoesNotExist):
+            except PreconditionFailed, IndexDoesNotExist:
                 threads.sleep(wait_ms)
             self.read_rules()
         return attempt(self._duties)

@@ -171,7 +171,7 @@ def write(
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
 
-def post(router: Router, database: str, route: str, body: bytes, wait_ms: int, read: Read[T]) -> T:
+def post[T](router: Router, database: str, route: str, body: bytes, wait_ms: int, read: Read[T]) -> T:
     """As `write`, for another route that takes a request id. `read` gives the result for its response."""
     needs_strong = bool(router.options.wait_for_replicas)  # These routes do not wait for replicas.
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -221,7 +221,7 @@ def _replicas_query(router: Router) -> str:
     return f"waitForReplicasTimeout={timeout}&numberOfReplicasToWaitFor={count}"
 
 
-def _recover(
+def _recover[T](
     router: Router, database: str, lost: _Lost, read: Read[T], by_documents: Callable[[], T | None] | None
 ) -> T | None:
     """Find out what became of a write whose response was lost, and return its results.
@@ -247,7 +247,7 @@ def _outcome_call(database: str, request_id: str) -> Call:
     return Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
 
 
-def _find_outcome(
+def _find_outcome[T](
     router: Router, database: str, lost: _Lost, read: Read[T], by_documents: Callable[[], T | None] | None
 ) -> T | None:
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
@@ -286,11 +286,11 @@ def _ask_outcome(router: Router, database: str, node: Node, request_id: str) -> 
             return UNKNOWN
         node.has_failed = False  # so a write that is sent again stays at the node that has the earlier ones
         return str(reply.json()["Outcome"])
-    except (NoAnswer, KeyError, msgspec.DecodeError):
+    except NoAnswer, KeyError, msgspec.DecodeError:
         return UNKNOWN
 
 
-def _fetch_results(router: Router, node: Node, lost: _Lost, read: Read[T]) -> T | None:
+def _fetch_results[T](router: Router, node: Node, lost: _Lost, read: Read[T]) -> T | None:
     """Repeat the request at a node that has its results, and return them; None if that fails."""
     with suppress(NoAnswer):
         reply = router.exchange(node, lost.call, {})

@@ -166,7 +166,7 @@ class Contents:
                     content for content in dict.fromkeys(contents) if not with_our_errors(is_stored)(snapshot, content)
                 ]
 
-    async def read(self, content: Content, start: int, end: int) -> AsyncGenerator[bytes, None]:
+    async def read(self, content: Content, start: int, end: int) -> AsyncGenerator[bytes]:
         """Yield the bytes of a held content from `start` up to `end`.
 
         Each chunk is read from a new snapshot, so that a slow reader keeps none open.

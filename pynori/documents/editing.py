@@ -124,7 +124,7 @@ class Editor(ABC):
         matches, preceding = queue.confirm_order(ids)
         try:
             parameters = msgspec.json.decode(edit.query["QueryParameters"], type=dict[str, msgspec.Raw])
-        except (KeyError, msgspec.ValidationError):
+        except KeyError, msgspec.ValidationError:
             raise EditDeclined("the query has no parameters") from None
         plan = msgspec.json.encode(preceding).decode()
         query = {**edit.query, "Query": edit.filtered, "QueryParameters": {**parameters, "plan": plan}}

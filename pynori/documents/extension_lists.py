@@ -35,7 +35,7 @@ def list_members(document: bytes) -> bytes | None:
     """Return the lists in a document's JSON as members of an object, without its braces. None: it has no lists."""
     try:
         lists = msgspec.json.decode(document, type=_Document).lists
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
     return msgspec.json.encode(lists)[1:-1] or None
 
@@ -53,7 +53,7 @@ def has_final_lists(snapshot: DocumentSnapshot, id: str, prepared_json: bytes, a
     try:
         lists = msgspec.json.decode(stored.json, type=_Document).lists
         prepared_lists = msgspec.json.decode(prepared_json, type=_Document).lists
-    except (msgspec.DecodeError, RecursionError):  # a user has put something else there, or has nested it deeply
+    except msgspec.DecodeError, RecursionError:  # a user has put something else there, or has nested it deeply
         return False
     listed = {(Kind.COUNTER, name) for name in lists.counters} | {(Kind.SERIES, name) for name in lists.series}
     return prepared_lists == lists and added <= listed

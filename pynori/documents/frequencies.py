@@ -140,5 +140,5 @@ def _month_of(text: str) -> str | None:
         return text[:7]
     try:
         return parse_timestamp(text).astimezone(UTC).isoformat()[:7]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

@@ -16,15 +16,14 @@ the components. A document has at most one edge for each rule, so there are abou
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from pynori_core.documents import key_of
 
-T = TypeVar("T")
 _AT_ONCE_MAX: Final = 8_192  # So many writes are first tried as one transaction, which is enough for valid input.
 
 
-class Handovers(Generic[T]):
+class Handovers[T]:
     """Yields groups of writes, which are given by the `key_of` their ids.
 
     The caller writes each group as one transaction. If that is refused, it calls `will_retry` before it takes the next.

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from pynori.documents.numbers import NO_DOCUMENTS, DividedDocuments, NumberedDocuments, exists
 from pynori.documents.other_shards import BlockingReads, Holds
 from pynori.limits import GIL_STEP_ITEMS
 from pynori.runtime.scheduling import gil
-
-Result = TypeVar("Result")
 
 _SENT_NUMBER_MAX = 2**64 - 1  # of MessagePack. A user can write a higher one into a HiLo document.
 
@@ -70,7 +68,7 @@ class OneShard:
         return self._database.load(own_ids, metadata_only=metadata_only) if own_ids else _Loaded(0)
 
 
-async def search(database: SearchedDatabase, work: Callable[[NumberedDocuments], Result]) -> Result:
+async def search[Result](database: SearchedDatabase, work: Callable[[NumberedDocuments], Result]) -> Result:
     """Run a search among the ids of a database. In a sharded one it covers all shards, and runs in a thread."""
     reads = database.blocking_reads()
     return work(database) if reads is None else await asyncio.to_thread(work, _AllShards(reads))

@@ -122,7 +122,7 @@ def _key(id: str) -> bytes | str:
     """Return the key of an id, or the id itself if no document can have it."""
     try:
         return key_of(id)
-    except (ValueError, EngineError):
+    except ValueError, EngineError:
         return id
 
 

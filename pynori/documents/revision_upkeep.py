@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 from pynori_core.bulk import wire_ticks_of
@@ -52,8 +51,6 @@ from pynori.errors import (
     with_our_errors,
 )
 
-Found = TypeVar("Found")
-
 # In a revision's metadata, the time at which a dump brought it into a database that had a history of its own.
 IMPORTED_AT = "@imported-at"
 
@@ -74,7 +71,7 @@ class Tally:
             self.warnings[""] = "More documents were left unchanged than this list can hold (REVERT_WARNINGS_MAX)."
 
 
-async def _read(database: Database, read: Callable[[DocumentSnapshot], Found]) -> Found:
+async def _read[Found](database: Database, read: Callable[[DocumentSnapshot], Found]) -> Found:
     """Run a function on a new snapshot, in a thread."""
     with closing(database.snapshot()) as snapshot:
         return await asyncio.to_thread(with_our_errors(read), snapshot)

@@ -69,7 +69,7 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
         return None
     try:
         text = msgspec.json.decode(_properties_of(_properties_of(json)["@metadata"])[rule.moment_property], type=str)
-    except (KeyError, ValueError, msgspec.DecodeError):
+    except KeyError, ValueError, msgspec.DecodeError:
         return None
     return ticks_of_due_date(text)
 

@@ -157,7 +157,7 @@ def marks_of(index_names: Iterable[str]) -> list[str]:
 def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     try:
         (collection,), *paths = map(_path_in, re.findall(rf"(?:{_STEP})+", "".join(index["Maps"])))
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return None
     if not paths or not 0 < len(collection.encode()) <= limits.ID_SIZE_BYTES_MAX:
         return None

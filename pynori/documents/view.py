@@ -167,9 +167,9 @@ class PreparedView:
         """Return a document, or None if it is missing or the id is invalid."""
         try:
             return self.find(id)
-        except (DocumentConflict, WrongShard):
+        except DocumentConflict, WrongShard:
             raise  # Returning None would tell the script that the document does not exist.
-        except (EngineError, PynoriError):
+        except EngineError, PynoriError:
             return None  # The id is invalid.
 
     def load(self, id: str) -> bytes | None:

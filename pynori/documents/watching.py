@@ -193,7 +193,7 @@ def _parse_position(position: str, own_id: str) -> _Position:
         seen = merged(counts_of(canonical_vector(vector)), counts_of(canonical_vector(f"A:{etag}-{id}")))
         began_vector = next((field.removeprefix(BEGAN) for field in rest if field.startswith(BEGAN)), "")
         began = counts_of(canonical_vector(began_vector))
-    except (AttributeError, ValueError, EngineError):
+    except AttributeError, ValueError, EngineError:
         raise InvalidArgument(f"expected the position of a change or a watch, got {position!r:.80}") from None
     return _Position(seen.get(own_id, 0), seen, id != own_id or SKIPS in rest, began)
 

@@ -54,7 +54,7 @@ class Response(NamedTuple):
     body: Any = None
 
 
-Act = Generator[Request, Response, None]
+Act = Generator[Request, Response]
 
 
 class StrongClients:

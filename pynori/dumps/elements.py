@@ -11,7 +11,7 @@ InvalidArgument concerns one element, which is left out.
 from __future__ import annotations
 
 import json
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from pynori_core.bulk import wire_ticks_of
@@ -20,7 +20,6 @@ from pynori.documents.contents import HASH_SIZE_BYTES, Content
 from pynori.documents.revisions import moment_ticks
 from pynori.errors import InvalidArgument
 
-Shape = TypeVar("Shape")
 Size = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_SIZE_BYTES, max_length=HASH_SIZE_BYTES)]
 RENAMED_TO = "@collection-renamed-to"  # In a revision's metadata, it is the name that its collection has now.
@@ -33,7 +32,7 @@ class Malformed(Exception):
     """An element is not valid JSON, or the bytes after it are wrong. Nothing that follows can be trusted."""
 
 
-def decoded(text: bytes | msgspec.Raw, shape: type[Shape]) -> Shape:
+def decoded[Shape](text: bytes | msgspec.Raw, shape: type[Shape]) -> Shape:
     """Decode an element into `shape`.
 
     Raises Malformed if it is not JSON. Raises InvalidArgument for JSON that has another shape or that Pynori does not

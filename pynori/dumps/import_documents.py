@@ -84,7 +84,7 @@ class DocumentImport:
         run = text[start:end]
         try:
             ids = ids_in(run)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return start
 
         def add(batch: Batch) -> None:

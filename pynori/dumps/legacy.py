@@ -93,7 +93,7 @@ def _moment(given: object) -> object:
     """Convert a date in the format of HTTP headers to ISO 8601. Return any other value unchanged."""
     try:
         return parsedate_to_datetime(str(given)).isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return given
 
 

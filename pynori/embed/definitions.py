@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from pynori_core.base import EngineError
@@ -57,9 +57,6 @@ class Configured(msgspec.Struct, rename="pascal"):
 
     format: int
     record: dict[str, dict[str, Any] | list[dict[str, Any]]]
-
-
-Stored = TypeVar("Stored", Saved, Configured)
 
 
 class _Change:
@@ -170,7 +167,7 @@ def save_configuration(directory: Path, record: dict[str, Any], key: Key | None)
     _write(directory / CONFIGURATION, Configured(CONFIGURATION_FORMAT, record), key)
 
 
-def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stored:
+def _read[Stored: (Saved, Configured)](path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stored:
     try:
         saved = msgspec.json.decode(read_file(path, key), type=shape)
     except OSError as error:

@@ -564,7 +564,7 @@ class Held(Backend):
 
         try:
             return FolderDefinitions(self._directory, self.id, self.key, self._options.read_only).unique_rules()
-        except (Corrupt, StorageFailed):  # Queries report it, and the writer keeps the rules that it has stored.
+        except Corrupt, StorageFailed:  # Queries report it, and the writer keeps the rules that it has stored.
             return None
 
     def _may_declare_unique(self) -> bool:

@@ -84,7 +84,7 @@ class Holder(Held):
         try:
             self._listener = local_sockets.listen(self._socket_path)
             self._acceptor = threads.start("holder", self._accept)
-        except (OSError, RuntimeError):
+        except OSError, RuntimeError:
             # The file system has no sockets, or is full. Work without a listener, so that other processes are refused.
             self._stopping.set()
             lock.close()
@@ -133,7 +133,7 @@ class Holder(Held):
                 channel = Channel(local_sockets.accept(self._listener))
                 self._guests = {guest: thread for guest, thread in self._guests.items() if thread.is_alive()}
                 self._guests[channel] = threads.start("guest", Guest(self, channel).serve)
-            except (OSError, RuntimeError):  # The holder is stopping, or the process lacks descriptors or threads.
+            except OSError, RuntimeError:  # The holder is stopping, or the process lacks descriptors or threads.
                 self._stopping.wait(limits.JOIN_POLL_MS / 1_000)
 
 
@@ -177,7 +177,7 @@ class Guest:
             else:
                 raise InvalidArgument(f"the process that holds the folder has no call '{name}'")
             self._channel.send(with_our_errors(method)(*arguments), None)
-        except (DatabaseClosed, ConnectionError):
+        except DatabaseClosed, ConnectionError:
             raise
         except PynoriError as error:
             self._channel.send(None, (error.code, error.message, vars(error)))

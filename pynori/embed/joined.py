@@ -461,7 +461,7 @@ class Joined(Backend):
 
     def _scan_across_holders(
         self, scan: Scan[Any], begin: Callable[[], Scan[Any]], limit: int | None
-    ) -> Generator[Stored, None, None]:
+    ) -> Generator[Stored]:
         """Yield the documents of a scan. If the holder ends, scan again with the next one, skipping those already
         yielded.
         """

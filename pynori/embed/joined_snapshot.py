@@ -60,24 +60,24 @@ class JoinedSnapshot:
     def conflicted_collections(self) -> dict[str, str]:
         return dict(self._call("of_snapshot", "conflicted_collections", [], {}))
 
-    def by_prefix(self, prefix: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+    def by_prefix(self, prefix: str, **keywords: Any) -> Generator[ReceivedDocument]:
         return self._scan(ReceivedDocument, "by_prefix", [prefix], keywords)
 
-    def recent(self, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+    def recent(self, **keywords: Any) -> Generator[ReceivedDocument]:
         return self._scan(ReceivedDocument, "recent", [], keywords)
 
-    def of_collection(self, collection: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+    def of_collection(self, collection: str, **keywords: Any) -> Generator[ReceivedDocument]:
         return self._scan(ReceivedDocument, "of_collection", [collection], keywords)
 
-    def items_since(self, etag: int, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+    def items_since(self, etag: int, **keywords: Any) -> Generator[ReceivedDocument]:
         return self._scan(ReceivedItem, "items_since", [etag], keywords)
 
     def _scan(
         self, kind: type[ReceivedDocument], name: str, arguments: list[Any], keywords: dict[str, Any]
-    ) -> Generator[ReceivedDocument, None, None]:
+    ) -> Generator[ReceivedDocument]:
         return self._items(kind, self._call("begin_scan", name, arguments, keywords))
 
-    def _items(self, kind: type[ReceivedDocument], number: int) -> Generator[ReceivedDocument, None, None]:
+    def _items(self, kind: type[ReceivedDocument], number: int) -> Generator[ReceivedDocument]:
         """Yield the items of the holder's scan with this number, a page at a time.
 
         If only the scan refers to this snapshot, dropping the scan closes the channel and so ends the snapshot.

@@ -9,12 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import queue  # gevent replaces its classes, possibly after this import.
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class LoopCall(Generic[T]):
+class LoopCall[T]:
     """The outcome of one task on an event loop. One thread waits for it, and any thread may wake that thread."""
 
     def __init__(self) -> None:

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def result_of(steps: Coroutine[Any, Any, T]) -> T:
+def result_of[T](steps: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends."""
     try:
         steps.send(None)

@@ -9,7 +9,7 @@ import errno
 import functools
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from pynori.errors.classes import (
     AttachmentDoesNotExist,
@@ -42,8 +42,6 @@ from pynori.errors.classes import (
 if TYPE_CHECKING:
     from pynori_core import base as engine
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
 # By the name of the class.
 _FROM_ENGINE: dict[str, type[PynoriError]] = {
@@ -154,7 +152,7 @@ def engine_errors() -> tuple[type[engine.EngineError], ...]:
     return () if error_class is None else (error_class,)
 
 
-def with_our_errors(method: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+def with_our_errors[**Parameters, Result](method: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
     """A method that raises Pynori's errors where `method` raises those of the engine."""
 
     @functools.wraps(method)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
@@ -28,10 +28,9 @@ from pynori.js.engine import Program
 
 REFERENCE: Final = "\x01"  # The key with which etl.js marks a reference, for example to an attachment.
 TRANSFORMATION, LOAD = "Transformation", "Load"  # the steps at which a document can fail
-Value = TypeVar("Value")
 
 
-class Load(msgspec.Struct, Generic[Value], array_like=True, gc=False):
+class Load[Value](msgspec.Struct, array_like=True, gc=False):
     """One call of `loadTo`: the name of the destination, and the fields of the loaded object.
 
     `options` depends on the kind of target. etl.js fills it in, for example with partitions or a routing key.
@@ -134,7 +133,7 @@ class Script:
         """Return the loads in one document's result, or None if the result is missing or invalid."""
         try:
             return self._decode(b"[%b]" % result)[0] if result else None
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             return None
 
     def _call(

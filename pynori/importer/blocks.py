@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import IO, Generic, TypeVar
+from typing import IO
 
 import msgspec
 
@@ -12,10 +12,8 @@ from pynori.importer.cover import Cover
 from pynori.importer.rows import BrokenFile
 from pynori.runtime.system.host import sync_file
 
-Value = TypeVar("Value")
 
-
-class BlockFile(Generic[Value]):
+class BlockFile[Value]:
     """Each line is a *block*: a list of values and a list of ids. A torn last line is ignored, and then replaced."""
 
     def __init__(self, file: IO[bytes], cover: Cover, decoder: msgspec.json.Decoder[tuple[list[Value], list[str]]]):
@@ -56,7 +54,7 @@ class BlockFile(Generic[Value]):
                 return
             try:
                 values, ids = self._decode(self._cover.show(line))
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except msgspec.DecodeError, UnicodeDecodeError:
                 if offset < size_bytes:
                     raise BrokenFile("the record of ids from an earlier run is damaged. Use --start-over.") from None
                 return

@@ -59,7 +59,7 @@ class DocumentMaker:
             return self._of_sql(row, row.key)
         try:
             essentials = self._decode_essentials(text)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             essentials = None
         lacks_id_field = essentials and not essentials.id and self._options.id_field is not None
         if (
@@ -237,7 +237,7 @@ def _moment(value: Any) -> str | None:
             return wire_time(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
         milliseconds = int(value["$numberLong"] if isinstance(value, dict) else value)
         return wire_time(_EPOCH + timedelta(milliseconds=milliseconds))
-    except (ValueError, TypeError, KeyError, OverflowError):
+    except ValueError, TypeError, KeyError, OverflowError:
         return None
 
 

@@ -29,7 +29,7 @@ def extension_kind(text: bytes) -> bytes:
         return b""
     try:
         return b"" if "@metadata" in msgspec.json.decode(text, type=dict[str, msgspec.Raw]) else opening[1]
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return b""  # it is rejected like any broken row
 
 
@@ -50,7 +50,7 @@ def owner_of(text: bytes) -> str:
     """Return the id of the document to which such a row belongs, or "" for a content or a broken row."""
     try:
         row = msgspec.json.decode(text, type=_OwnedRow)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ""
     return row.id or (row.document.metadata.id if row.document else "")
 
@@ -59,7 +59,7 @@ def conflict_version(text: bytes) -> tuple[str, bytes] | None:
     """Return the id and the JSON of the version in a `Conflict` row, or None for a broken row."""
     try:
         row = msgspec.json.decode(text, type=ConflictLine)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return row.id, bytes(row.document)
 

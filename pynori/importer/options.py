@@ -76,7 +76,7 @@ def _encoding(text: str) -> str:
         if name in ("idna", "punycode"):  # these encode host names
             raise LookupError(name)
         "a".encode(name)
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         raise ValueError("expected an encoding such as utf-8, utf-16, windows-1252 or shift-jis") from None
     return name
 
@@ -106,7 +106,7 @@ def _date_format(text: str) -> str:
         text = expand_format(text)
         try:
             has_year = parse_formatted(datetime(2001, 2, 3, tzinfo=UTC).strftime(text), text).year == 2001
-        except (ValueError, re.error):
+        except ValueError, re.error:
             has_year = False
         if not has_year:
             raise ValueError("expected iso, or a format with a year such as %d.%m.%Y")

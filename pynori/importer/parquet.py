@@ -148,7 +148,7 @@ def _key_text(key: Any) -> str:
 def _row(number: int, cells: Members, problem: str) -> Row:
     try:
         return Row(number, _encode(_document_of(cells)), problem)
-    except (msgspec.DecodeError, IndexError, RecursionError):
+    except msgspec.DecodeError, IndexError, RecursionError:
         return Row(number, _encode(cells), f"its {METADATA} or {EXACT} is not what pynori query writes")
 
 

@@ -175,7 +175,7 @@ class Resume:
         fresh = self.state
         try:
             stored = msgspec.json.decode(self.cover.show(self._state_path.read_bytes()), type=State)
-        except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+        except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
             return
         found = upgrade_state(stored, fresh, facts.document_count)
         if found is None:

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from pynori import limits
-
-Item = TypeVar("Item")
 
 EMPTY = "the row is empty"  # a row with this reason is skipped, not rejected
 UNDECODABLE = "the row has bytes that are invalid in the file's encoding. Fix them, or set --encoding."
@@ -64,7 +61,7 @@ def too_long() -> str:
     return f"longer than IMPORT_ROW_SIZE_BYTES_MAX = {limits.IMPORT_ROW_SIZE_BYTES_MAX} bytes"
 
 
-def batches(
+def batches[Item](
     items: Iterable[Item], size_of: Callable[[Item], int], count_max: int, size_max: int
 ) -> Iterator[list[Item]]:
     """Yield the items in lists of bounded count and size."""

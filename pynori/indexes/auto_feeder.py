@@ -181,7 +181,7 @@ class AutoMapFeeder:
             del entry[name]
         try:
             entries.put(document.id, [entry])
-        except (PynoriError, ValueError):
+        except PynoriError, ValueError:
             for name in sorted(entry.keys() & {*self._places, *self._vectors}):
                 try:
                     entries.check(name, entry[name])

@@ -197,7 +197,7 @@ def plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[bytes
     for name in names:
         try:
             number = entries.plain_number(name)
-        except (PynoriError, ValueError):  # such as a name that is too long; each group reports it
+        except PynoriError, ValueError:  # such as a name that is too long; each group reports it
             return []
         if number is None:
             return []

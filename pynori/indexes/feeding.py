@@ -165,7 +165,7 @@ def each_document(
 
 def _scan(
     documents: DocumentSnapshot, collection: str, since_etag: int, count: int, etags: memoryview | None
-) -> Generator[StoredDocument | None, None, None]:
+) -> Generator[StoredDocument | None]:
     """Yield documents after an etag, or those with the given etags. None stands for an etag whose document is gone."""
     if etags is None:
         with documents.of_collection_since(collection, since_etag, count=count) as scan:

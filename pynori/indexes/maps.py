@@ -293,7 +293,7 @@ def feeding_program(program: Program, numbers: dict[str, int]) -> ExpressionFeed
     """The program in the form that feeds an index natively; None when it cannot."""
     try:
         return ExpressionFeed(program, numbers)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return None
 
 

@@ -20,7 +20,7 @@ import re
 import threading
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from pynori_core.base import EngineError
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.documents.output_routes import OutputRoute
 
-T = TypeVar("T")
 REFUSALS = (EngineError, ValueError)  # What a batch raises when it rejects a single id or document.
 ID_IS_TAKEN = "another document has this id"
 _BATCH_SIZE_BYTES = 8 << 20  # of JSON, which leaves room for its binary form and the reference documents
@@ -300,7 +299,7 @@ def _listed_in(document: Mapping[str, Any]) -> list[str] | None:
     return listed if all(isinstance(id, str) and is_result_id(id, id.rpartition("/")[0]) for id in listed) else None
 
 
-def _in_parts(items: list[T]) -> Iterator[list[T]]:
+def _in_parts[T](items: list[T]) -> Iterator[list[T]]:
     for start in range(0, len(items), INDEX_WRITE_BACK_BATCH):
         yield items[start : start + INDEX_WRITE_BACK_BATCH]
 

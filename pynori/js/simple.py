@@ -84,7 +84,7 @@ def steps_of(program: Program) -> ScriptSteps | None:
         if program.kind == "project":
             return _ProjectionCompiler(program).compile()
         return (_EtlCompiler if is_etl else _Compiler)(program).compile()
-    except (NotSimple, RecursionError, UnicodeEncodeError):  # the last one for half a surrogate pair
+    except NotSimple, RecursionError, UnicodeEncodeError:  # the last one for half a surrogate pair
         return None
 
 
@@ -94,7 +94,7 @@ def steps_for_writer(source: str) -> ScriptSteps | None:
         return None
     try:
         return _LoadingCompiler(Program("patch", (source,))).compile()
-    except (NotSimple, RecursionError, UnicodeEncodeError):
+    except NotSimple, RecursionError, UnicodeEncodeError:
         return None
 
 
@@ -108,7 +108,7 @@ def steps_for_stored(program: Program, id_paths: Sequence[Sequence[str]]) -> Scr
         return None
     try:
         return _StoredCompiler(program, id_paths).compile()
-    except (NotSimple, RecursionError, UnicodeEncodeError):
+    except NotSimple, RecursionError, UnicodeEncodeError:
         return None
 
 

@@ -31,7 +31,6 @@ ASSIGNMENTS: Final = frozenset(
 CLOSING_BRACKETS: Final = {"(": ")", "[": "]", "{": "}"}
 HEADS: Final = frozenset(["if", "while", "for", "with", "switch", "catch"])  # A statement follows their parentheses.
 
-# Characters repeat possessively, groups do not: Python before 3.11.5 matches possessive groups wrongly.
 _LINE_ENDS = r"\n\r\u2028\u2029"
 _WIDE_SPACES = r"\xa0\u1680\u2000-\u200a\u202f\u205f\u3000\ufeff"
 _NOT_IN_NAMES = rf"\0-#%-/:-@\[-^`{{-\x7f{_LINE_ENDS}{_WIDE_SPACES}"  # In ASCII that leaves letters, digits, `_`, `$`.

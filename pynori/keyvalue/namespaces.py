@@ -241,10 +241,7 @@ class Namespaces:
         self._engine.submit(shard_of(name, self._count), kind, payload, done, _outcome, seconds_of(timeout_ms))
 
 
-Scoped = TypeVar("Scoped", bound=AnyCommand)
-
-
-def _with_scope(command: Scoped, subject: object) -> Scoped:
+def _with_scope[Scoped: AnyCommand](command: Scoped, subject: object) -> Scoped:
     """Return a command whose idempotency key counts only for its namespace, its kind and what it changes."""
     arguments.check_idempotency_key(command.idempotency_key)
     scope = commands.encode((command.namespace, command.__struct_config__.tag, subject, command.idempotency_key))

@@ -18,7 +18,6 @@ from pynori.rpc import messages, methods
 from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import LockRequest, LockResponse
 from pynori.rpc.status import RpcError
-from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.rand import SystemRand
 
 _LEAVE_S = 1.0  # for which a waiter that has failed or was cancelled tries to give up its place
@@ -94,7 +93,7 @@ class QueuedLock:
         """Return the token if the waiter's turn comes in time, and 0 if it must ask again."""
         slots = self._router.lock_slots
         with suppress(TimeoutError):
-            async with timeouts.timeout(until - now()):
+            async with asyncio.timeout(until - now()):
                 if not self._has_slot:
                     must_wait = slots.locked()
                     if must_wait:

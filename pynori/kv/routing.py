@@ -26,11 +26,10 @@ from pynori.kv.retries import Attempts, as_error
 from pynori.rpc import methods
 from pynori.rpc.channel import NOT_SENT, WRONG_PEER, Channel, ClientStream
 from pynori.rpc.messages import ClusterView
-from pynori.rpc.schema import Method, Request, Response
+from pynori.rpc.schema import Message, Method
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.rand import SystemRand
 
 DOUBTFUL_ROLES = ("suspect", "failed")
@@ -135,7 +134,7 @@ class Router:
 
     # ---------------------------------------------------------------- calls
 
-    async def call(
+    async def call[Request: Message, Response: Message](
         self, method: Method[Request, Response], request: Request, key: bytes | None, attempts: Attempts
     ) -> Response:
         """Make a call that is safe to repeat, retrying as `attempts` allows. Raises: PynoriError.
@@ -163,7 +162,9 @@ class Router:
             if not self._identity.has_id:
                 self._adopt(view, stream.address)
 
-    async def call_once(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
+    async def call_once[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request, timeout_s: float | None
+    ) -> Response:
         """A call that is repeated only if no server has seen it. Raises: PynoriError."""
         await self.start()
         attempts = Attempts(self.timeout_s, is_write=False)
@@ -176,7 +177,7 @@ class Router:
                     raise as_error(error) from None
                 await self._handle_failure(node, error, attempts)
 
-    async def open(
+    async def open[Request: Message, Response: Message](
         self, method: Method[Request, Response], request: Request, key: bytes | None, attempts: Attempts
     ) -> tuple[ClientStream[Request, Response], Response]:
         """A stream of responses, and the first of them. Raises: PynoriError."""
@@ -299,20 +300,20 @@ class Router:
         ]
 
 
-def _start(work: Coroutine[Any, Any, T], running: set[asyncio.Task[Any]]) -> asyncio.Task[T]:
+def _start[T](work: Coroutine[Any, Any, T], running: set[asyncio.Task[Any]]) -> asyncio.Task[T]:
     task = asyncio.create_task(work)
     running.add(task)
     task.add_done_callback(running.discard)
     return task
 
 
-async def _first_response(
+async def _first_response[Request: Message, Response: Message](
     node: Node, method: Method[Request, Response], request: Request, timeout_s: float
 ) -> tuple[ClientStream[Request, Response], Response]:
     """Start a streaming call, and return the stream and its first response. A failure closes the stream."""
     stream = first = None
     try:
-        async with timeouts.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s):
             stream = await node.channel.open(method)
             stream.send(request, is_last=True)
             first = await stream.receive()

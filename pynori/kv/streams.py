@@ -19,7 +19,6 @@ from pynori.rpc import methods
 from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import ListRequest, ScanRequest, WatchNamespaceRequest, WatchRequest, WatchResponse
 from pynori.rpc.status import RpcError
-from pynori.runtime.scheduling import timeouts
 
 
 def scan_request(prefix: Data, start_after: Data, limit: int | None, keys_only: bool, stale: bool) -> ScanRequest:
@@ -132,7 +131,7 @@ class AsyncWatch:
     async def next(self, timeout: float | None = None) -> Event | None:
         """The next event; None after `timeout` seconds, or when the watch is closed."""
         try:
-            async with timeouts.timeout(timeout) as limit:
+            async with asyncio.timeout(timeout) as limit:
                 return await anext(self, None)
         except TimeoutError:
             if limit.expired():
@@ -162,7 +161,7 @@ class AsyncWatch:
             attempts = Attempts(self._router.timeout_s, is_write=False)
             try:
                 await self._open(attempts)
-            except (Unavailable, RequestTimeout):
+            except Unavailable, RequestTimeout:
                 if attempts.has_wrong_peer:
                     raise
                 await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)

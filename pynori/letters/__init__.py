@@ -16,7 +16,7 @@ from typing import AnyStr
 _CHARACTERS_CACHED = 8_192
 
 
-def to_lower(text: AnyStr) -> AnyStr:
+def to_lower[AnyStr: (bytes, str)](text: AnyStr) -> AnyStr:
     """Return `text.lower()` as it is in Python 3.11."""
     lowered = text.lower()
     if text.isascii() or not isinstance(text, str):

@@ -16,7 +16,7 @@ import unicodedata
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 from zoneinfo import ZoneInfo
 
 from pynori_core.expressions import HOST_FUNCTIONS
@@ -24,8 +24,6 @@ from pynori_core.expressions import HOST_FUNCTIONS
 from pynori.expr import regex
 from pynori.linq import uris
 from pynori.linq.windows_zones import WINDOWS_ZONES
-
-Function = TypeVar("Function", bound=Callable[..., object])
 
 _MINUTE_TICKS: Final = 600_000_000
 _DAY_TICKS: Final = 1_440 * _MINUTE_TICKS
@@ -47,7 +45,7 @@ STRING_MEMBERS: Final = {
 }
 
 
-def hosted(function: Function) -> Function:
+def hosted[Function: Callable[..., object]](function: Function) -> Function:
     """Let the engine call a function by its name."""
     HOST_FUNCTIONS[function.__name__] = function
     return function
@@ -71,7 +69,7 @@ def _zone(id: str) -> tzinfo:
         return UTC
     try:
         return ZoneInfo(WINDOWS_ZONES.get(id.lower(), id))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"there is no time zone '{id[:60]}'") from None
 
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from pynori_core.expressions import Program
 
@@ -31,8 +31,6 @@ from pynori.linq.tokens import failure
 
 __all__ = ["Aggregate", "MapDefinition", "MapSource", "ReduceDefinition", "is_linq", "parse_map", "parse_reduce"]
 
-Lowering = TypeVar("Lowering", bound=CallLowering)
-Definition = TypeVar("Definition")
 
 # What a map may do with its documents. It sees one document at a time, so it cannot order or count them.
 STEPS: Final = frozenset(("Select", "SelectMany", "Where", "Boost", "GroupBy", "Distinct", "DefaultIfEmpty", "Join"))
@@ -111,7 +109,9 @@ def parse_reduce(
         return _lower(partial(ReduceLowering, text, property_name, assemblies, sources or {}), define)
 
 
-def _lower(new_lowering: Callable[[], Lowering], define: Callable[[Lowering], Definition]) -> Definition:
+def _lower[Lowering: CallLowering, Definition](
+    new_lowering: Callable[[], Lowering], define: Callable[[Lowering], Definition]
+) -> Definition:
     """Lower a definition, so that only the code that it reaches decides which classes its values may have.
 
     The first pass assumes every class that the texts mention. If some of those are never made, a second one follows.

@@ -63,7 +63,7 @@ class TimedQuery(Protocol):
     def needs_thread(self) -> bool: ...
 
 
-def again_after_discard(call: Callable[[], Result]) -> Result:
+def again_after_discard[Result](call: Callable[[], Result]) -> Result:
     """Make a call that opens and runs a query. If that finds its automatic index damaged, repeat it, and so scan."""
     try:
         return call()
@@ -71,7 +71,7 @@ def again_after_discard(call: Callable[[], Result]) -> Result:
         return call()
 
 
-def timed(query: TimedQuery, call: Callable[[], Result]) -> Result:
+def timed[Result](query: TimedQuery, call: Callable[[], Result]) -> Result:
     """Run the call for a query in this thread, and count its time."""
     began_ms = query.shape.start_timing()
     result = again_after_discard(call)
@@ -173,7 +173,7 @@ class QueryThreads:
             raise from_engine(error) from error
         except WouldBlock:
             raise
-        except (TooLongForTheLoop, ScriptWouldBlock):
+        except TooLongForTheLoop, ScriptWouldBlock:
             shape.note_timeout(QUERY_LOOP_MS_MAX)
             raise TooLongForTheLoop from None
         shape.end_timing(began_ms, query.time_divisor)

@@ -152,7 +152,7 @@ def _shifted(now: datetime, offset: str) -> datetime:
     try:
         time = now.replace(year, month + 1, min(now.day, calendar.monthrange(year, month + 1)[1]))
         time += timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidQuery(f"now({offset!r:.80}) is outside the years 1 to 9999") from None
     # Keep the fields down to the smallest unit that was named, and reset the finer ones. Group 1 is the sign.
     kept_field_count = (match.lastindex or 0) - 1

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 from pynori_core.documents import parse_vector
@@ -37,9 +37,6 @@ class Version(Protocol):
     def collection(self) -> str: ...
     @property
     def json(self) -> bytes | None: ...  # None: it was deleted
-
-
-V = TypeVar("V", bound=Version)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +62,7 @@ class ConflictRules:
         return not self.scripts and not self.to_latest and not self.authoritative_node
 
 
-def ordered(versions: Sequence[V]) -> list[V]:
+def ordered[V: Version](versions: Sequence[V]) -> list[V]:
     """Sort versions into an order that is the same on every node: by the node that made each, then by vector."""
     parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}
     return sorted(versions, key=lambda version: (_maker(version.content_vector, parsed), version.content_vector))
@@ -105,7 +102,7 @@ def script_input(version: Version) -> bytes:
     return msgspec.json.encode({**document, "@metadata": {**metadata, **content_metadata}})
 
 
-def winner(rules: ConflictRules, versions: Sequence[V]) -> V | None:
+def winner[V: Version](rules: ConflictRules, versions: Sequence[V]) -> V | None:
     """Return the version that wins by the authoritative node or by being the latest, or None if no rule decides."""
     if rules.authoritative_node:
         parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 import msgspec
 
 from pynori.runtime.sharding.buckets import BUCKET_COUNT, Buckets
-
-Link = TypeVar("Link")
 
 
 class TargetShard(msgspec.Struct, rename="pascal", frozen=True):
@@ -36,7 +33,7 @@ def covers_all_buckets(shards: Sequence[TargetShard]) -> bool:
     return reached == BUCKET_COUNT
 
 
-class FanOut(Generic[Link]):
+class FanOut[Link]:
     """The links of one task to the shards of its target. Belongs to one event loop."""
 
     def __init__(self, open_link: Callable[[TargetShard], Link], close_link: Callable[[Link], Awaitable[None]]) -> None:

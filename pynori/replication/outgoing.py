@@ -616,7 +616,7 @@ def _ask(url: str, database: str, tls: ClientTls | None) -> str | list[TargetSha
         nodes = topology["Nodes"]
         shards = msgspec.convert(topology.get("Shards"), list[TargetShard] | None)
         members = [str(node["Url"]) for node in nodes if node.get("ServerRole") == "Member"]
-    except (msgspec.DecodeError, TypeError, KeyError, AttributeError):
+    except msgspec.DecodeError, TypeError, KeyError, AttributeError:
         raise Unavailable("the response is not a topology; redirects are not followed") from None
     if not members:
         raise Unavailable(f"no node of database '{database}' is a member now")

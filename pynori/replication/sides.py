@@ -189,7 +189,7 @@ class RemoteSide:
         return msgspec.msgpack.decode(payload, type=result)
 
 
-def _parts(values: list[T]) -> Iterator[list[T]]:
+def _parts[T](values: list[T]) -> Iterator[list[T]]:
     step = limits.REPLICATION_BATCH_ITEMS_MAX
     return (values[start : start + step] for start in range(0, len(values), step))
 
@@ -245,7 +245,7 @@ def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, No
 # ---------------------------------------------------------------- comparing
 
 
-async def ask_all(sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]) -> dict[str, T]:
+async def ask_all[T](sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]) -> dict[str, T]:
     """Call `ask` on all sides at once, and return the results by tag. Raises OperationFailed, which names the node."""
     results = await asyncio.gather(*(ask(side) for side in sides.values()), return_exceptions=True)
     by_tag = {}

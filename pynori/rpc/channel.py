@@ -13,7 +13,7 @@ import asyncio
 from contextlib import suppress
 from math import ceil
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 from pynori_core.rpc import Call, Compressed, Memory, Session
@@ -23,7 +23,7 @@ from pynori.errors import ProtocolMismatch
 from pynori.protocol.hello import require_same_protocol
 from pynori.rpc import health
 from pynori.rpc.library import require_library
-from pynori.rpc.schema import Method, Request, Response
+from pynori.rpc.schema import Message, Method
 from pynori.rpc.status import (
     ERROR_FIELD,
     HELLO_NAME,
@@ -72,13 +72,15 @@ class Channel:
         if tls is not None and tls.token and address.is_secure:
             self._authorization = ((b"authorization", f"Bearer {tls.token}".encode("ascii")),)
 
-    async def call(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
+    async def call[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request, timeout_s: float | None
+    ) -> Response:
         """One request and its response. Raises: RpcError."""
         with await self.open(method, timeout_s) as stream:
             stream.send(request, is_last=True)
             return await stream.result()
 
-    async def open(
+    async def open[Request: Message, Response: Message](
         self, method: Method[Request, Response], timeout_s: float | None = None
     ) -> ClientStream[Request, Response]:
         """Begin a call, for a `with` block. Raises: RpcError."""
@@ -158,7 +160,7 @@ class Channel:
         return connection
 
 
-class ClientStream(Generic[Request, Response]):
+class ClientStream[Request: Message, Response: Message]:
     """One call. Leaving its `with` block cancels it, unless it has ended."""
 
     __slots__ = ("_call", "_is_late", "_method", "_timer", "_waiters")

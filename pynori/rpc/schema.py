@@ -14,7 +14,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from types import NoneType
-from typing import Any, Generic, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 from pynori_core.rpc import Schema
@@ -46,15 +46,12 @@ class Field(NamedTuple):
     target: Any  # the class of a message or of an enum
 
 
-AnyMessage = TypeVar("AnyMessage", bound=Message)
-Request = TypeVar("Request", bound=Message)
-Response = TypeVar("Response", bound=Message)
 _SCALARS = {int: Type.UINT64, bool: Type.BOOL, str: Type.STRING, bytes: Type.BYTES}
 _schemas_lock = threading.RLock()  # no other thread sees a schema that lacks fields
 _schemas: dict[type[Message], Schema[Any]] = {}
 
 
-class Method(Generic[Request, Response]):
+class Method[Request: Message, Response: Message]:
     """One method of a service, such as `norikv.v1.Kv`."""
 
     __slots__ = (
@@ -79,7 +76,7 @@ class Method(Generic[Request, Response]):
         self.decode_response, self.frame_response = schema_of(response).decode, schema_of(response).frame
 
 
-def schema_of(message: type[AnyMessage]) -> Schema[AnyMessage]:
+def schema_of[AnyMessage: Message](message: type[AnyMessage]) -> Schema[AnyMessage]:
     """The codec of a class."""
     with _schemas_lock:
         if message not in _schemas:

@@ -27,7 +27,6 @@ OPERATOR: Final = "operator"  # `= != < <= > >= && ||`, as written
 PUNCTUATION: Final = "punctuation"  # one of `( ) { } [ ] , . / * + -`
 END: Final = "end"
 
-# Characters repeat possessively, groups do not: Python before 3.11.5 matches possessive groups wrongly.
 _NAME = r"(?:@[\w\-@]++|[^\W\d][\w\-@]*+)(?:\[\d*+\])*"
 _KEY = r"\d[\w\-@]*+(?:\[\d*+\])*"  # after a dot a name may begin with a digit
 _BLANKS = r"(?:\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)*"

@@ -9,8 +9,6 @@ them, so it is not an error here if neither has them.
 """
 
 import contextlib
-import sys
-from importlib.machinery import PathFinder
 from importlib.util import find_spec
 
 from pynori_core import base
@@ -37,11 +35,7 @@ def _find_lz4() -> tuple[int, ...]:
 
 def _zstd_extension() -> list[str]:
     """Return the file of Python's extension for Zstandard, if it has one, without the cost of importing it."""
-    if sys.version_info >= (3, 14):
-        extension = find_spec("_zstd")
-    else:
-        package = find_spec("backports.zstd")
-        extension = package and PathFinder.find_spec("_zstd", package.submodule_search_locations)
+    extension = find_spec("_zstd")
     return [str(extension.origin)] if extension and extension.has_location else []
 
 

@@ -60,7 +60,7 @@ class SchemaChild:
                     _write(process.stdin, frame)
                 process.stdin.flush()
                 response = _read(process.stdout)
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 raise _failure(self._stop()) from None
             except BaseException:
                 self._stop()

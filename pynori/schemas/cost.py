@@ -89,7 +89,7 @@ def validation_cost(definition: dict[str, Any]) -> Cost:
     """Return the cost of applying a schema, which need not be valid."""
     try:
         cost = _Estimator(definition).of_schema({**definition, "$id": None}, 0)
-    except (LookupError, TypeError, AttributeError, ValueError):
+    except LookupError, TypeError, AttributeError, ValueError:
         return UNBOUNDED
     return cost if cost.violations_per_value <= _KEYWORDS_MAX else UNBOUNDED
 

@@ -56,7 +56,7 @@ def read_authorities(path: Path) -> list[bytes]:
     try:
         found = [block.der() for block in pem_blocks(data) if block.label == "CERTIFICATE"] or [data]
         trust(new_context(None), found)
-    except (InvalidArgument, ssl.SSLError, ValueError):
+    except InvalidArgument, ssl.SSLError, ValueError:
         raise InvalidArgument(
             f"{path} cannot be the authority: it contains no complete certificate in PEM or DER"
         ) from None

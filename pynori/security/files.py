@@ -18,7 +18,6 @@ from pynori.errors import InvalidArgument
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX
 from pynori.runtime.system.host import sync_file
 
-# The group repeats atomically, since Python before 3.11.5 matches possessive groups wrongly.
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?>(?:[^-]++|-(?!-))*))-----END \1-----")
 
 

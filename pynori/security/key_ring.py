@@ -87,7 +87,7 @@ class KeyRing:
             path = self._path.with_name(name)
             try:
                 intact &= _read(path, self._master) == _part(self._saved, name)
-            except (WrongKey, Corrupt):
+            except WrongKey, Corrupt:
                 intact = False
                 if filesystem.exists(path):
                     path.rename(path.with_name(f"{name}.damaged"))

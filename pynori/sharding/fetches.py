@@ -57,7 +57,7 @@ class MomentSource:
 
 async def fetched_in_order(
     shards: Shards, ids: Sequence[str], has_json: bool = True, source: DocumentSource | None = None
-) -> AsyncGenerator[Fetched, None]:
+) -> AsyncGenerator[Fetched]:
     """Yield the document of each id from the shard that holds it. Raises ShardUnavailable.
 
     All shards are asked at once, for a bounded number of ids. If the documents are large, a shard returns only the

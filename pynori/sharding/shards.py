@@ -184,7 +184,7 @@ def may_fail_over(error: BaseException, instance: Instance, writes: bool) -> boo
     return isinstance(error, Unavailable) and not isinstance(error, _NO_FAILOVER)
 
 
-async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
+async def together[Result](calls: Iterable[Awaitable[Result]]) -> list[Result]:
     """Wait for some calls at once. The first failure cancels the others, and is raised when they have ended."""
     pending = list(calls)
     if len(pending) <= 1:

@@ -155,7 +155,7 @@ class Follower:
             _release(readers, error)
             # Those that came meanwhile would wait just as long again.
             _release(self._readers, error)
-        except (Exception, asyncio.CancelledError):  # After GeneratorExit, there is no loop to wake readers on.
+        except Exception, asyncio.CancelledError:  # After GeneratorExit, there is no loop to wake readers on.
             _release(readers, self._closed_error())
             raise
         else:

@@ -42,7 +42,7 @@ class AgreedRoute(OutputRoute):
             return
         try:
             await write()
-        except (DatabaseClosed, Overloaded, Unavailable, UnknownOutcome):
+        except DatabaseClosed, Overloaded, Unavailable, UnknownOutcome:
             self._fail()
         except BaseException:  # The index reports it. Earlier parts of its batch may be stored.
             self._fail()

@@ -238,7 +238,7 @@ class WorkerConnection(asyncio.Protocol):
             self._end(error)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             self._end(BadRequest(f"a message of the worker is invalid: {error}"))
-        except (EOFError, TimeoutError):
+        except EOFError, TimeoutError:
             pass
         except Exception as error:
             log.error("subscriptions", f"serving a worker failed: {error}", error=error)

@@ -176,7 +176,7 @@ def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any
         start = Position(database.last_etag, database.change_vector).fields(database)["Seen"]
     try:
         seen = "" if start == BEGINNING else canonical_vector(start)
-    except (EngineError, ValueError):
+    except EngineError, ValueError:
         raise InvalidArgument(
             f"'ChangeVector' must be {BEGINNING}, {NOW}, {UNCHANGED} or a change vector, got '{start[:80]}'"
         ) from None

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 
 from pynori.runtime.files.bound_folder import with_real_paths
-
-Subject = TypeVar("Subject")
 
 
 class Work(msgspec.Struct, frozen=True):
@@ -20,7 +17,7 @@ class Work(msgspec.Struct, frozen=True):
     room_bytes: int = 0  # an estimate of the free space that it needs beside those files
 
 
-class Step(msgspec.Struct, Generic[Subject], frozen=True):
+class Step[Subject](msgspec.Struct, frozen=True):
     """One change of stored files. Its subject is what their owner has just opened, such as a database's store."""
 
     name: str  # Scripts read it in the output of `pynori upgrade --json`, so it never changes.
@@ -28,14 +25,14 @@ class Step(msgspec.Struct, Generic[Subject], frozen=True):
     run: Callable[[Subject], None]
 
 
-def pending_steps(steps: Iterable[Step[Subject]], subject: Subject) -> Iterator[tuple[Step[Subject], Work]]:
+def pending_steps[Subject](steps: Iterable[Step[Subject]], subject: Subject) -> Iterator[tuple[Step[Subject], Work]]:
     """Yield the steps that have work to do. Each is asked only when the caller is done with the one before it."""
     for step in steps:
         if (work := step.find_work(subject)) is not None:
             yield step, work
 
 
-def run_steps(steps: Iterable[Step[Subject]], subject: Subject, place: Path | str) -> None:
+def run_steps[Subject](steps: Iterable[Step[Subject]], subject: Subject, place: Path | str) -> None:
     """Run the steps that have work to do, in order. Blocks. `place` names the files in the log."""
     for step, work in pending_steps(steps, subject):
         from pynori.runtime.reporting import log  # Opening a folder that needs no step does without it.

@@ -82,7 +82,7 @@ def _seconds(retry_after: str) -> float:
         return float(retry_after)
     try:
         at = parsedate_to_datetime(retry_after)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
     return (at.replace(tzinfo=at.tzinfo or UTC) - SystemClock().now()).total_seconds()
 

@@ -76,7 +76,7 @@ def read_vector(item: Any, source: str) -> Vector:
         if not isinstance(item, _SPELLINGS):
             raise TypeError
         data = array(code, item if isinstance(item, list) else base64.b64decode(item, validate=True)).tobytes()
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         hint = ". For text, use embedding.text() or the source type Text." if isinstance(item, str) else ""
         raise ValueError(
             f"a vector of {type} must be an array of {numbers} or their Base64, got {repr(item)[:60]}{hint}"

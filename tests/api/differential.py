@@ -212,7 +212,7 @@ def fill(db: pynori.Database, things: Any, kind: Any, fields: list[Column], dice
         values = {f.name: None if f.is_optional and dice.random() < 0.2 else dice.choice(f.pool) for f in fields}
         try:
             id = things.put(kind(**values), id=f"{things.name}/{dice.choice('aB')}{number}")
-        except (pynori.errors.InvalidArgument, pydantic.ValidationError):
+        except pynori.errors.InvalidArgument, pydantic.ValidationError:
             continue
         if dice.random() < 0.5:
             field = dice.choice(fields)
@@ -248,7 +248,7 @@ def value_in(thing: Any, name: str) -> Any:
 def safely(test: Callable[[Any], Any], value: Any) -> bool:
     try:
         return bool(test(value))
-    except (TypeError, AttributeError):
+    except TypeError, AttributeError:
         return False
 
 

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 @dataclass
 class Page:
-    hits: "Annotated[int, Formerly('visits')]" = 0
+    hits: Annotated[int, Formerly("visits")] = 0
     title: str = ""
 
 

@@ -103,7 +103,7 @@ def test_a_rename_of_a_unique_field_gives_no_warning_and_one_new_rule(db):
 
 def test_a_model_that_was_opened_too_early_gets_its_former_names(memory, monkeypatch):
     class Early(pydantic.BaseModel):
-        part: "Annotated[Late | None, Formerly('piece')]" = None  # noqa: F821
+        part: Annotated[Late | None, Formerly("piece")] = None  # noqa: F821
 
     with pytest.warns(RuntimeWarning, match="Early is not fully defined"):
         memory.collection(Early, "Rows")
@@ -115,10 +115,10 @@ def test_a_model_that_was_opened_too_early_gets_its_former_names(memory, monkeyp
 
 def test_local_models_that_only_the_outer_one_resolves_keep_names_and_marks(memory):
     class Outer(pydantic.BaseModel):
-        inner: "Inner"
+        inner: Inner
 
     class Inner(pydantic.BaseModel):
-        leaf: "Leaf"
+        leaf: Leaf
 
     class Leaf(pydantic.BaseModel):
         hits: Annotated[int, Formerly("visits")] = 0

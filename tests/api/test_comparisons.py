@@ -100,13 +100,13 @@ def random_condition(rng: random.Random, fields: Any) -> tuple[Any, Any]:
             left, of_left = random_value(rng, fields, 2, False)
             right, of_right = random_value(rng, fields, 1, True)
             condition = test(left, right)
-        except (InvalidArgument, TypeError):
+        except InvalidArgument, TypeError:
             continue
 
     def holds(record: dict[str, Any]) -> bool:
         try:
             return test(of_left(record), of_right(record)) != is_negated
-        except (TypeError, ValueError, ArithmeticError):
+        except TypeError, ValueError, ArithmeticError:
             return is_negated
 
     return ~condition if is_negated else condition, holds

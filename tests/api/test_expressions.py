@@ -15,7 +15,6 @@ import pynori
 from pynori import errors
 from pynori.api.querying import matching
 from tests.api import differential
-from tests.fast_json import orjson
 
 
 @pytest.mark.parametrize(("place", "cases"), [("memory", 1_500), ("server", 200)])
@@ -180,6 +179,7 @@ def test_objects_with_vectors_can_be_compared(memory: pynori.Database, kind: Any
     photos, photo = memory.collection(kind), kind(text="a", embedding=numpy.array([1, 2], numpy.float32))
     first, second = photos.put_many([photo, kind(text="a", embedding=[1, 3])])
     assert photos[first] == photos[first] == photo != photos[second] == kind(text="a", embedding=[1, 3])
+    orjson = pytest.importorskip("orjson", reason="NOT CHECKED: orjson has no build for this Python")
     assert orjson.dumps(photos[first].embedding, option=orjson.OPT_SERIALIZE_NUMPY) == b"[1.0,2.0]"
 
 

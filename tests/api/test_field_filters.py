@@ -80,7 +80,7 @@ def compare(db, kind, seeds):
             try:
                 condition = random_condition(rand, rows.fields)
                 plan = filter_plan(rows.model, condition)
-            except (NeedsClient, InvalidArgument):
+            except NeedsClient, InvalidArgument:
                 continue
             verdict = verdict_of(plan, stored.id, Document.from_json(stored.json))
             assert verdict in (None, condition._holds(record, ())), f"seed {seed}: {condition} on {stored.json}"

@@ -5,13 +5,13 @@ import re
 import warnings
 from collections import deque
 from dataclasses import dataclass, make_dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeAliasType, TypeVar
 
 import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 from pynori import Migration, errors
 

@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass, make_dataclass
 from types import new_class
-from typing import Annotated, Generic, NewType, TypeVar
+from typing import Annotated, Generic, NewType, TypeAliasType, TypeVar
 
 import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 import pynori
 from pynori import Formerly

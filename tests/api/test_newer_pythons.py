@@ -1,6 +1,5 @@
 """What newer versions of Python do differently does not change what a program does."""
 
-import sys
 from functools import partial
 
 import pydantic
@@ -8,8 +7,6 @@ import pydantic
 import pynori
 from pynori.api.migrations.fingerprints import fingerprint_of
 
-# Before 3.14, it takes this import to defer annotations.
-DEFERRED = "from __future__ import annotations\n" if sys.version_info < (3, 14) else ""
 MIGRATION = """
 def add(amount: Undefined, document: Undefined) -> None:
     document["price"] += amount
@@ -23,7 +20,7 @@ class Product(pydantic.BaseModel):
 
 def define(source: str) -> dict:
     names = {"__name__": __name__, "pydantic": pydantic}
-    exec(DEFERRED + source, names)
+    exec(source, names)
     return names
 
 

@@ -12,7 +12,6 @@ import pytest
 import pynori
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
-pytestmark = pytest.mark.skipif(sys.version_info < (3, 12), reason="the `type` statement needs Python 3.12")
 MODELS = {
     "dataclass": lambda kind: dataclasses.make_dataclass("Event", [("payload", kind)]),
     "msgspec": lambda kind: msgspec.defstruct("Event", [("payload", kind)]),

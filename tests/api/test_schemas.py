@@ -42,7 +42,7 @@ class Dog(Animal):
 @dataclass
 class Node:
     weight: float
-    next: "Node | None" = None
+    next: Node | None = None
 
 
 @dataclass

@@ -31,7 +31,7 @@ MODIFIED = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
 
 
 class Request(BaseHTTPRequestHandler):
-    server: "S3"
+    server: S3
 
     def respond(self) -> None:
         url = urlsplit(self.path)
@@ -107,7 +107,7 @@ class S3(ThreadingHTTPServer):
         }  # fmt: skip
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["S3"]:
+    def running(self) -> Iterator[S3]:
         with self:
             threading.Thread(target=self.serve_forever, args=(0.01,)).start()
             try:

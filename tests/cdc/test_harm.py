@@ -36,7 +36,7 @@ def publications(target):
 def is_writable(target):
     try:
         target.sql("update lines set n = n where false; delete from lines where false")
-    except (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPrerequisiteState):
+    except psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPrerequisiteState:
         return False
     return True
 
@@ -90,7 +90,7 @@ def test_a_dry_run_lists_what_removal_undoes(target):
     target.sql(f"{SHOP}; alter table lines add twice int generated always as (2 * n) stored")
     statements = target.dry_run(ORDERS)["Statements"]
     beginnings = ["CREATE PUBLICATION", "ALTER TABLE", "ALTER PUBLICATION", "ALTER PUBLICATION", "SELECT pg_create"]
-    assert all(itertools.starmap(str.startswith, zip(statements, beginnings, strict=True)))
+    assert all(map(str.startswith, statements, beginnings, strict=True))
     assert (identity(target), publications(target), target.slots()) == ("d", [], [])
     target.define(ORDERS)
     follows_a_move(target)

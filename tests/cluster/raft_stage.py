@@ -115,7 +115,7 @@ class Stage:
         verb: Callable[[Directive], None] = getattr(self, "verb_" + directive.command.replace("-", "_"))
         try:
             verb(directive)
-        except (RaftError, ValueError):
+        except RaftError, ValueError:
             if self.level == SILENT:
                 return REFUSED
             self.print(REFUSED)

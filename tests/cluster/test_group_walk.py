@@ -32,7 +32,7 @@ async def step(nodes: list[Node], chance: random.Random) -> None:
             await databases.add_instance(name, tag, None)
         else:
             await databases.set_disabled(name, chance.random() < 0.5)
-    except (AlreadyExists, DatabaseDoesNotExist, InvalidArgument):
+    except AlreadyExists, DatabaseDoesNotExist, InvalidArgument:
         pass
 
 

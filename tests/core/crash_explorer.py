@@ -85,7 +85,7 @@ class Totals:
     modes: dict[str, int] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def add(self, other: "Totals") -> None:
+    def add(self, other: Totals) -> None:
         for name in ("histories", "images", "recoveries", "inside_recovery", "lives", "checked"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         for mode, count in other.modes.items():
@@ -106,7 +106,7 @@ class Node:
         self.path = path
         self.recovered_calls = disk.calls
 
-    def crash(self, cut: Cut, totals: Totals) -> "Node":
+    def crash(self, cut: Cut, totals: Totals) -> Node:
         """The image of that crash, recovered and found right."""
         _, acknowledged, tried, _, _ = self.disk.at(cut.point)
         image = self.disk.crash(

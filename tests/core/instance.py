@@ -79,7 +79,7 @@ class Instance:
     def outgoing(self, since: int, skip: str, items_max: int = ITEMS_MAX) -> Outgoing:
         return outgoing(self.store, since, skip, items_max, BYTES_MAX)
 
-    def pull(self, other: "Instance", skip: str | None = None) -> int:
+    def pull(self, other: Instance, skip: str | None = None) -> int:
         """Everything that the other has and this one has not, in one frame; how many items came."""
         sent = other.outgoing(0, self.vector if skip is None else skip)
         assert sent.ended

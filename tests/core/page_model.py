@@ -27,7 +27,7 @@ class Page:
     upper: int = PAGE_SIZE
     data: bytearray = field(default_factory=lambda: bytearray(PAGE_SIZE))
 
-    def copy(self) -> "Page":
+    def copy(self) -> Page:
         return Page(self.lower, self.upper, bytearray(self.data))
 
 
@@ -38,7 +38,7 @@ class Model:
     leaves: dict[int, Page] = field(default_factory=dict)
     runs: dict[int, tuple[int, bytes]] = field(default_factory=dict)
 
-    def copy(self) -> "Model":
+    def copy(self) -> Model:
         return Model({number: page.copy() for number, page in self.leaves.items()}, dict(self.runs))
 
 

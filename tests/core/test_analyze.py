@@ -3,6 +3,7 @@
 import random
 import re
 import unicodedata
+from hashlib import sha256
 
 import pytest
 from hypothesis import given, settings
@@ -104,20 +105,22 @@ def change(term: str, analyzer: int, acronym: bool, apostrophe: bool) -> str:
     return term
 
 
-def test_kinds_of_characters_are_those_of_unicode() -> None:
-    """The frozen table agrees with unicodedata for every character: each forms tokens as its category says."""
-    if unicodedata.unidata_version != "14.0.0":
-        pytest.skip("the table is of Unicode 14")
-    for code in range(0x110000):
-        if 0xD800 <= code < 0xE000:
-            continue
-        character = chr(code)
-        expected = kind(character)
-        assert bool(engine.terms(character, engine.STANDARD)) == (expected in "LDW"), hex(code)
-        assert bool(engine.terms(character, engine.LETTERS)) == (expected in "LW"), hex(code)
-        if expected in "LDW":
-            joined = len(engine.terms("a" + character, engine.STANDARD)) == 1
-            assert joined == (expected != "W"), hex(code)
+def kind_in_engine(character: str) -> str:
+    """L, D or W as in `kind`, by the tokens that a character forms, and O for all others."""
+    is_letter = engine.terms(character, engine.LETTERS)
+    if not engine.terms(character, engine.STANDARD):
+        assert not is_letter, hex(ord(character))
+        return "O"
+    if len(engine.terms("a" + character, engine.STANDARD)) == 1:
+        return "L" if is_letter else "D"
+    assert is_letter, hex(ord(character))
+    return "W"
+
+
+def test_kinds_of_characters_are_those_of_unicode_14() -> None:
+    """Python's tables are newer. The digest is that of `kind` for each character, with the tables of Unicode 14."""
+    kinds = "".join(kind_in_engine(chr(code)) for code in range(0x110000) if not 0xD800 <= code < 0xE000)
+    assert sha256(kinds.encode()).hexdigest() == "e4feff0ea5b6e9d5f0e199a6c31961547be9dc020b1aa9011f5ab0baf58d477b"
 
 
 @settings(max_examples=400, deadline=None)
@@ -128,10 +131,10 @@ def test_terms_agree_on_random_text(text: str, analyzer: int) -> None:
 
 
 def is_in_unicode_14(character: str) -> bool:
-    """A later Python also knows letters and digits that are unassigned in the engine's frozen table."""
+    """Python also knows letters and digits that are unassigned in the engine's frozen table."""
     if unicodedata.category(character) in ("Cs", "Cn"):
         return False
-    if unicodedata.unidata_version == "14.0.0" or kind(character) not in "LDW":
+    if kind(character) not in "LDW":
         return True
     return bool(engine.terms(character, engine.STANDARD))
 

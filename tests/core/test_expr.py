@@ -157,7 +157,7 @@ def test_random_bytes_are_refused_or_run() -> None:
             broken[rand.randrange(len(broken))] = rand.choice((0, 1, 2, 255, rand.randrange(256)))
         try:
             program = Program(bytes(broken))
-        except (ValueError, UnicodeDecodeError):
+        except ValueError, UnicodeDecodeError:
             continue
         accepted += 1
         try:

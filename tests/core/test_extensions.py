@@ -181,7 +181,7 @@ def test_a_wrong_frame_leaves_sound_tables(a: Instance, b: Instance) -> None:
     for offset in range(len(frame)):
         try:
             b.apply(frame[:offset] + bytes([frame[offset] ^ 1 << offset % 8]) + frame[offset + 1 :])
-        except (InvalidArgument, VersionError):
+        except InvalidArgument, VersionError:
             refused += 1
     assert 0 < refused < len(frame)
 

@@ -3,7 +3,7 @@
 import random
 import re
 import sys
-import unicodedata
+from hashlib import sha256
 
 import pytest
 from pynori_core.documents import guid, key_of
@@ -15,14 +15,12 @@ def lower(character: str) -> str:
 
 def test_every_character_has_the_key_that_unicode_says() -> None:
     """The frozen table agrees with str.lower for every character of Unicode 14; later ones keep their case."""
-    same_version = unicodedata.unidata_version == "14.0.0"
-    for code in range(sys.maxunicode + 1):
-        if 0xD800 <= code < 0xE000:
-            continue
-        character = chr(code)
-        key = key_of(character).decode()
-        if same_version or key != character:
-            assert key == lower(character), hex(code)
+    characters = [chr(code) for code in range(sys.maxunicode + 1) if not 0xD800 <= code < 0xE000]
+    keys = list(map(key_of, characters))
+    for character, key in zip(characters, keys, strict=True):
+        assert key.decode() in (character, lower(character)), hex(ord(character))
+    # The digest is that of `lower` for each character, with the tables of Unicode 14.
+    assert sha256(b"".join(keys)).hexdigest() == "6362c6736ebfe9e685dd0803d63c740fd957906a959be949b1c4cb747af47634"
 
 
 def test_strings_are_lowered_character_by_character() -> None:

@@ -40,7 +40,7 @@ class _Reversed:
     def __init__(self, key: tuple[bool, float | str]) -> None:
         self.key = key
 
-    def __lt__(self, other: "_Reversed") -> bool:
+    def __lt__(self, other: _Reversed) -> bool:
         return other.key < self.key
 
     def __eq__(self, other: object) -> bool:

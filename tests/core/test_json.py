@@ -310,7 +310,7 @@ def test_random_damage_to_text_never_breaks_the_reader() -> None:
         try:
             expected = json.loads(bytes(text).decode("utf-8"), parse_constant=lambda name: 1 / 0)
             json.dumps(expected, ensure_ascii=False).encode("utf-8")
-        except (ValueError, ZeroDivisionError):
+        except ValueError, ZeroDivisionError:
             with pytest.raises(JsonError):
                 codec.parse(text)
             continue

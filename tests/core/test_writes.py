@@ -466,7 +466,7 @@ def test_model(tmp_path: Path, seed: int) -> None:
             draft.last_etag = max([draft.last_etag, *(r.etag for r in results)])
             assert [r.etag for r in results] == draft.etags[-len(results) :]
             model = draft
-        except (ConcurrencyError, CollectionMismatch):
+        except ConcurrencyError, CollectionMismatch:
             assert expected_failure, f"seed {seed} step {step}"
         if step % 150 == 149:
             batch = Batch()
@@ -490,7 +490,7 @@ class Model:
         self.last_etag = 0
         self.etags: list[int] = []
 
-    def copy(self) -> "Model":
+    def copy(self) -> Model:
         made = Model()
         made.documents, made.tombstones = dict(self.documents), dict(self.tombstones)
         made.departures = dict(self.departures)

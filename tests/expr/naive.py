@@ -65,7 +65,7 @@ def arithmetic(operator: str, left: Any, right: Any) -> Any:
             if operator == "%":
                 return math.fmod(a, b)
             return {"+": lambda: a + b, "-": lambda: a - b, "*": lambda: a * b, "/": lambda: a / b}[operator]()
-        except (ZeroDivisionError, ValueError):
+        except ZeroDivisionError, ValueError:
             return math.nan if operator == "%" or a == 0 or a != a else math.copysign(math.inf, a) * math.copysign(1, b)
     if operator == "+" and (isinstance(left, str) or isinstance(right, str)):
         return text_of(left) + text_of(right)

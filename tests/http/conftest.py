@@ -67,7 +67,7 @@ class Door:
         """The same for what may not be complete yet: nothing then."""
         try:
             return parse_answers(data)
-        except (AssertionError, IndexError, ValueError):
+        except AssertionError, IndexError, ValueError:
             return []
 
     async def ask(self, data: bytes) -> list[Answer]:

@@ -39,7 +39,7 @@ class Documents:
         self.store = DocumentStore.create("", bytes(16), "A", in_memory=True)
         self.writer = DocumentWriter(self.store)
 
-    def __enter__(self) -> "Documents":
+    def __enter__(self) -> Documents:
         return self
 
     def __exit__(self, *_: object) -> None:

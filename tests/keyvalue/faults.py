@@ -21,7 +21,7 @@ SICK_DISKS = ("low", "hang")
 class Counter:
     """Each command gets the next number of its shard. `run` holds what all replicas must agree on."""
 
-    def __init__(self, run: "Run") -> None:
+    def __init__(self, run: Run) -> None:
         self.run, self.due = run, {}
 
     def attach(self, engine, disk, loop) -> None:
@@ -133,7 +133,7 @@ class Run:
     def is_any_in_doubt(self) -> bool:
         return any(b"doubt" in disk.crash().stores.get(0, {}) for disk in self.cluster.disks.values())
 
-    def go(self, seconds: float = 12) -> "Run":
+    def go(self, seconds: float = 12) -> Run:
         """Call and disturb; then everything must heal, agree, and fall silent."""
         cluster = self.cluster
         self.call()

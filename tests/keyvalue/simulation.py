@@ -21,7 +21,7 @@ class Timer:
 class Process:
     """One run of a node: its event loop and its end of the network."""
 
-    def __init__(self, simulation: "Simulation", node_id: int) -> None:
+    def __init__(self, simulation: Simulation, node_id: int) -> None:
         self.simulation, self.node_id = simulation, node_id
         self.offset = simulation.random.uniform(0, 1e6)
         self.is_dead = False

@@ -30,7 +30,7 @@ class Alone:
     def send(self, node_id: int, frame: bytes) -> None:
         raise AssertionError("nobody is there")
 
-    async def __aenter__(self) -> "Alone":
+    async def __aenter__(self) -> Alone:
         replicas = [(self.node_id,)] * 4
         placement = Placement(replicas, replicas, frozenset({self.node_id}))
         try:

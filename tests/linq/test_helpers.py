@@ -196,6 +196,6 @@ def test_damaged_code_is_safe() -> None:
             compile(tree.Call("match_pieces", (broken, tree.Literal("abäcde")))).value(Document.from_python({}))
             Program(damaged).run(Document.from_python({}))
             outcomes.add("value")
-        except (ExpressionError, ValueError):
+        except ExpressionError, ValueError:
             outcomes.add("error")
     assert outcomes == {"value", "error"}

@@ -148,7 +148,7 @@ class Client:
         try:
             while record := self.tls.read(65_536):
                 self.heard += record
-        except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+        except ssl.SSLWantReadError, ssl.SSLZeroReturnError:
             self.unsent += self.outgoing.read()
         except ssl.SSLError:
             self.is_broken = True

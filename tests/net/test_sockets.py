@@ -284,7 +284,7 @@ def test_no_descriptor_and_no_thread_outlasts_a_network(mode, is_closed):
             try:
                 with open(f"/proc/self/task/{thread}/comm") as file:
                     names.append(file.read())
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
         return names.count("pynori-net\n")
 

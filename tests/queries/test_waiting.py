@@ -172,7 +172,7 @@ def test_waiting_while_somebody_writes(desk: Run) -> None:
     """What was written when the waiting began is enough, so that queries, deletions and patches come to an end."""
 
     async def test(desk: Desk) -> None:
-        ended = asyncio.Event()  # in Python 3.11 wait_for() may swallow a cancellation
+        ended = asyncio.Event()
 
         async def write() -> None:
             number = 0

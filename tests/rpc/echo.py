@@ -113,7 +113,7 @@ class Pipe(asyncio.Transport):
         for _ in range(5):
             await asyncio.sleep(0)
 
-    def frames(self, kind: int, stream: int | None = None) -> list["Frame"]:
+    def frames(self, kind: int, stream: int | None = None) -> list[Frame]:
         return [each for each in parse(bytes(self.written)) if each.kind == kind and stream in (None, each.stream)]
 
 

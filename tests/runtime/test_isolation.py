@@ -104,7 +104,7 @@ def test_beside_a_library_that_the_host_has_loaded_before(
     library: str, program: str, copy: str, tmp_path: Path
 ) -> None:
     copies = private_copies(load_globally(library) + program, tmp_path)
-    if library != "libzstd.so.1" or sys.version_info < (3, 14):  # Later ones may use the system's library themselves.
+    if library != "libzstd.so.1":  # Python may use the system's library itself.
         assert f"/memfd:{copy}" in copies or "/memfd:liblz4" in copies  # The wheels have a liblz4 of their own.
 
 

@@ -76,7 +76,7 @@ def test_plain_http_and_early_refusals_get_their_answers(certificates: Certifica
 class Echo(asyncio.Protocol):
     """Sends all back when the peer has ended."""
 
-    def __init__(self, entered: list["Echo"]) -> None:
+    def __init__(self, entered: list[Echo]) -> None:
         self.heard = bytearray()
         entered.append(self)
 

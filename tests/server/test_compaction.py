@@ -48,7 +48,7 @@ def test_writes_go_on_and_none_is_lost(with_server: WithServer, tmp_path: Path) 
                 try:
                     await put(server, [id])
                     confirmed.append(id)
-                except (DatabaseLoadFailure, DatabaseClosed):
+                except DatabaseLoadFailure, DatabaseClosed:
                     await asyncio.sleep(0.001)
 
         writing = asyncio.create_task(write())

@@ -1,8 +1,6 @@
-from collections.abc import Iterator
+from collections.abc import Buffer, Iterator
 from decimal import Decimal
 from typing import Any, final, overload
-
-from typing_extensions import Buffer
 
 # ---- json
 

@@ -1,7 +1,7 @@
 """The part of the C interface of quickjs-ng that the binding uses.
 
 The wheel `quickjs-ng` exports this interface from its extension module, but has no header. So the types are declared
-here as version 0.17 has them on 64-bit machines, and the functions are looked up at run time.
+here as version 0.18 has them on 64-bit machines, and the functions are looked up at run time.
 
 Values are counted by reference. Unless a comment says otherwise, a function borrows its arguments, and its caller owns
 the result.
@@ -17,7 +17,7 @@ import os
 cdef extern from *:
     ctypedef bint c_bool "_Bool"
 
-LIBRARY_VERSION = b"0.17."
+LIBRARY_VERSION = b"0.18."
 
 cdef enum:
     TAG_BIG_INT = -9
@@ -55,7 +55,7 @@ cdef struct MemoryUsage:
     int64_t other_counters[63]  # more than the library writes
 
 ctypedef Value (*NativeFunction)(Context, Value, int, Value*) noexcept nogil
-ctypedef int (*InterruptHandler)(Runtime, void*) noexcept nogil
+ctypedef int (*InterruptHandler)(Context, void*) noexcept nogil
 
 # The engine asks these about the properties that an object of the class does not hold itself. -1: the hook has thrown.
 cdef struct ClassHooks:
@@ -86,9 +86,8 @@ cdef struct Library:
     Value (*Call)(Context, Value, Value, int, Value*) noexcept nogil
     Value (*NewCFunction2)(Context, NativeFunction, const char*, int, int, int) noexcept nogil
     Value (*GetException)(Context) noexcept nogil
-    Value (*ThrowInternalError)(Context, const char*, ...) noexcept nogil
-    void (*SetUncatchableError)(Context, Value) noexcept nogil
-    Value (*Throw)(Context, Value) noexcept nogil                                  # takes the value
+    Value (*ThrowInternalError)(Context, const char*, ...) noexcept nogil          # No script can catch it.
+    Value (*ThrowTypeError)(Context, const char*, ...) noexcept nogil
     Value (*DupValue)(Context, Value) noexcept nogil
     void (*FreeValue)(Context, Value) noexcept nogil
     Value (*NewObject)(Context) noexcept nogil
@@ -129,7 +128,7 @@ cdef struct Library:
 SYMBOLS = """
     JS_NewRuntime JS_FreeRuntime JS_SetMemoryLimit JS_SetMaxStackSize JS_UpdateStackTop JS_SetInterruptHandler
     JS_ComputeMemoryUsage JS_NewContext JS_FreeContext JS_SetContextOpaque JS_GetContextOpaque JS_Eval JS_Call
-    JS_NewCFunction2 JS_GetException JS_ThrowInternalError JS_SetUncatchableError JS_Throw JS_DupValue JS_FreeValue
+    JS_NewCFunction2 JS_GetException JS_ThrowInternalError JS_ThrowTypeError JS_DupValue JS_FreeValue
     JS_NewObject JS_NewObjectClass JS_NewClassID JS_NewClass JS_GetClassProto JS_SetClassProto JS_NewArray
     JS_NewStringLen JS_ToCStringLen2 JS_FreeCString JS_ToString JS_ValueToAtom JS_AtomToString JS_DupAtom JS_FreeAtom
     JS_GetClassID JS_IsArray JS_IsFunction JS_GetLength JS_GetProperty JS_GetPropertyUint32 JS_GetOwnPropertyNames

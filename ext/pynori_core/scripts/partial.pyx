@@ -44,5 +44,5 @@ cdef int partial_define_property(
 
 cdef int throw_lack(Context context) noexcept nogil:
     state_of(context).lacks = True
-    js.ThrowInternalError(context, "the document was read partially")
+    js.ThrowTypeError(context, "the document was read partially")
     return -1

@@ -43,7 +43,7 @@ cdef bint is_time_up(Timer* timer) noexcept nogil:
     return left_ms <= 0
 
 
-cdef int should_interrupt(Runtime runtime, void* opaque) noexcept nogil:
+cdef int should_interrupt(Context context, void* opaque) noexcept nogil:
     cdef Timer* timer = <Timer*>opaque
     timer.check_count += 1
     if timer.step_counter != NULL:
@@ -53,11 +53,7 @@ cdef int should_interrupt(Runtime runtime, void* opaque) noexcept nogil:
 
 cdef Value throw_interrupted(Context context) noexcept nogil:
     """End the script as the interrupt handler does, with an error that it cannot catch."""
-    cdef Value error
-    js.ThrowInternalError(context, "interrupted")
-    error = js.GetException(context)
-    js.SetUncatchableError(context, error)
-    return js.Throw(context, error)
+    return js.ThrowInternalError(context, "interrupted")
 
 
 cdef Value do_nothing(Context context, Value this, int count, Value* arguments) noexcept nogil:

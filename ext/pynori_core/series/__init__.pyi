@@ -1,6 +1,6 @@
 from array import array
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar, final
+from typing import Any, Protocol, final
 
 from pynori_core.documents import DocumentSnapshot
 
@@ -10,8 +10,6 @@ class _Period(Protocol):
     @property
     def months(self) -> int: ...
     def frame(self, time: int) -> tuple[int, int]: ...
-
-_Result = TypeVar("_Result")
 
 def order_cells(left_column: array[Any], right_column: array[Any]) -> bytes:
     """Return a byte for each pair of cells.
@@ -25,7 +23,7 @@ def select_cells(column: array[Any], mask: bytes) -> bytes:
 def select_tags(tags: list[str | None], mask: bytes) -> list[str | None]:
     """Return the tags that a mask selects."""
 
-def map_tags(tags: list[str | None], function: Callable[[str | None], _Result]) -> list[_Result]:
+def map_tags[Result](tags: list[str | None], function: Callable[[str | None], Result]) -> list[Result]:
     """Return what a function gives for each tag. It is called once for each distinct tag, in their order."""
 
 def scale_cells(column: array[float], factor: float) -> bytearray:

@@ -15,7 +15,7 @@ def runs_own_code(kind: Any) -> bool:
     """Return whether a type, or one within it, has validators, converters, serializers or factories of defaults."""
     try:
         return _runs_own_code(kind)
-    except (NameError, TypeError):  # The call itself reports an annotation that cannot be used.
+    except NameError, TypeError:  # The call itself reports an annotation that cannot be used.
         return True
 
 

@@ -65,10 +65,10 @@ def _normalized(convert: Callable[[Any], Any], value: Any) -> Any:
     """
     try:
         result = convert(value)
-    except (TypeError, AttributeError):
+    except TypeError, AttributeError:
         # The converter does not accept this type, so the value is taken to be its result.
         return value
     try:
         return result if convert(result) == result else value
-    except (TypeError, AttributeError, ValueError):
+    except TypeError, AttributeError, ValueError:
         return result

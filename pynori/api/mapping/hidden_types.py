@@ -1,7 +1,7 @@
 """Restores the annotations in which a member of a class hides a type, as in a struct with the field `date: date`.
 
-From Python 3.14 on, annotations are evaluated after the body of their class, and see all of its members. Up to 3.13 the
-name means the type. msgspec reads the annotations from the class itself, so they are corrected there.
+Annotations are evaluated after the body of their class, and see all of its members, although the author means the
+type. msgspec reads the annotations from the class itself, so they are corrected there.
 
 Only slots, methods and properties count as hiding. A constant or an alias in the class may be what an annotation means.
 """

@@ -93,7 +93,7 @@ def _native_loader(kind: Any) -> Loader | None:
         return None
     try:
         return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
-    except (TypeError, RecursionError):  # a union that msgspec cannot tell apart, an InitVar, or a recursive alias
+    except TypeError, RecursionError:  # a union that msgspec cannot tell apart, an InitVar, or a recursive alias
         return None
 
 
@@ -298,7 +298,7 @@ class RecordLoader:
                 continue
             try:
                 self._loader_of(name)(text)
-            except (AmbiguousObject, Warning):  # The program may treat warnings as errors.
+            except AmbiguousObject, Warning:  # The program may treat warnings as errors.
                 raise
             except Exception:
                 continue  # A member may refuse, in any way, a form that a validator of the model converts.

@@ -109,5 +109,5 @@ def _normal_form(value: Any) -> Hashable:
         return moment - moment.min.replace(tzinfo=UTC)
     try:
         return repr(float(value))
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return "".join(filter(str.isalnum, str(value).casefold()))

@@ -107,7 +107,7 @@ def _shape_or_none(kind: type) -> Shape | None:
     is_library = kind.__module__.partition(".")[0] in ("builtins", "typing", "pydantic", "msgspec", "sqlmodel")
     try:
         return None if is_library else shape_of(kind)
-    except (NameError, TypeError):
+    except NameError, TypeError:
         return None
 
 

@@ -81,7 +81,7 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
 def _is_equal(given: Any, read: Any) -> bool:
     try:
         return bool(given == read) and not getattr(type(given), "ndim", None)
-    except (ValueError, TypeError, ArithmeticError):  # The comparison of arrays has no single truth value.
+    except ValueError, TypeError, ArithmeticError:  # The comparison of arrays has no single truth value.
         return False
 
 

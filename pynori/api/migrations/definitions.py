@@ -135,7 +135,7 @@ def takes_step(function: Callable[..., object]) -> bool:
     """Return whether a function requires a second argument."""
     try:
         signature = signature_of(function, follow_wrapped=False)
-    except (TypeError, ValueError):  # a built-in function without a signature
+    except TypeError, ValueError:  # a built-in function without a signature
         return False
     try:
         signature.bind(None)

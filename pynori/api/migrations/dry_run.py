@@ -46,7 +46,7 @@ class _Overlay(Source):
         self._numbers = count(1)
         self._prefetched: dict[str, Stored | None] = {}
 
-    def list_entries(self, collection: str) -> Generator[Entry, None, None]:
+    def list_entries(self, collection: str) -> Generator[Entry]:
         yield from (entry for entry in super().list_entries(collection) if self._find(entry[0]) is None)
         rows = self._scratch.execute("select key, collection, length(body) from changes where body is not null")
         yield from ((key, size_bytes) for key, name, size_bytes in rows if folded(name) == folded(collection))

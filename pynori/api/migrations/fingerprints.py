@@ -14,7 +14,6 @@ import contextlib
 import dis
 import hashlib
 import inspect
-import sys
 import textwrap
 from collections.abc import Callable
 from datetime import date, time, timedelta
@@ -93,7 +92,7 @@ def _fields_of(value: Any) -> list[Any] | None:
     """Return the class and the field values of a dataclass or a similar model, or None for any other object."""
     try:
         shape = shape_of(type(value))
-    except (TypeError, NameError, InvalidArgument):  # documents could not be read as this class
+    except TypeError, NameError, InvalidArgument:  # documents could not be read as this class
         return None
     return None if shape is None else [type(value), *(shape.value_of(value, field) for field in shape.fields)]
 
@@ -108,9 +107,7 @@ def captured_by(function: FunctionType) -> list[Any]:
 
 def _constants_of(code: CodeType) -> list[Any]:
     """Return the constants of a function, each once, in the order of their first use."""
-    if sys.version_info < (3, 14):
-        return list(code.co_consts)
-    # Small integers are now part of the instructions, and are missing from `co_consts`.
+    # Small integers are part of the instructions, and are missing from `co_consts`.
     operations = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
     values = [load.argval for load in dis.get_instructions(code) if load.opname in operations]
     return list({repr(value): value for value in values}.values())
@@ -122,7 +119,7 @@ def _code_of(function: FunctionType) -> str:
     """
     try:
         definition = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
-    except (OSError, TypeError, SyntaxError, IndexError):
+    except OSError, TypeError, SyntaxError, IndexError:
         definition = None
     if not isinstance(definition, ast.FunctionDef):
         constants = [value for value in _constants_of(function.__code__) if isinstance(value, str | int | float)]

@@ -233,7 +233,7 @@ class Runner:
             if self._is_supervised or not attempt.workspace.accept_new_extensions():
                 raise
             self._commit_attempt(backlog, attempt, precedence.id)
-        except (DuplicateValue, SchemaViolation):
+        except DuplicateValue, SchemaViolation:
             precedence.end()
             self._confirm_reads(attempt)
             raise

@@ -36,7 +36,7 @@ class Source:
         self.database = database
         self._skips_conflicts = skips_conflicts
 
-    def list_entries(self, collection: str) -> Generator[Entry, None, None]:
+    def list_entries(self, collection: str) -> Generator[Entry]:
         """Yield an entry for each document of a collection, in any order."""
         with self.database.backend.scan(None, collection, "", 0, None, False) as scan:
             yield from scan.of(lambda stored: (folded(stored.id), len(stored.json)))

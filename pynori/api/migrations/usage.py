@@ -62,7 +62,7 @@ def _parse(code: CodeType) -> list[ast.FunctionDef | ast.Lambda]:
     try:
         source = inspect.getsource(code)
         tree = ast.parse(f"if True:\n{source}" if source[0].isspace() else source)
-    except (OSError, SyntaxError):
+    except OSError, SyntaxError:
         return []
     functions = (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.Lambda))
     return [node for node in functions if getattr(node, "name", "<lambda>") == code.co_name]

@@ -113,7 +113,7 @@ def filter_plan(model: Model[Any], condition: Condition) -> FilterPlan:
     """Return the plan of the filter that drops the documents for which a condition is false."""
     try:
         plan = FilterPlan(msgspec.Raw(msgspec.json.encode(condition_tree(condition))), type_of(model))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise NeedsClient from None
     if len(plan.where) > _FILTER_SIZE_BYTES_MAX or len(plan.type or b"") > PLAN_SIZE_BYTES_MAX // 2:
         raise NeedsClient

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from types import MethodType
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 from pynori.api.computed import Applied, Computed, list_values
 from pynori.api.mapping import codec, shapes
@@ -36,7 +36,6 @@ from pynori.api.querying.spellings import search_clause
 from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
-Method = TypeVar("Method", bound=Callable[..., Any])
 
 
 class Fields:
@@ -86,7 +85,7 @@ class _MethodOrField:
             return bound
 
 
-def _or_nested_field(method: Method) -> Method:
+def _or_nested_field[Method: Callable[..., Any]](method: Method) -> Method:
     return cast("Method", _MethodOrField(method))
 
 

@@ -86,7 +86,7 @@ class WordSearch:
         }
 
 
-def fused_rows(
+def fused_rows[T](
     matching: Matching[T], words: WordSearch, vectors: FieldPath, to: Any, vector_weight: float, k: int
 ) -> list[tuple[Row[T], float]]:
     """Return the `k` best matches with their scores. A search without weight is not run."""
@@ -106,7 +106,7 @@ def fused_rows(
     return matching.at_one_moment(rank)
 
 
-def _fuse(*rankings: tuple[list[Row[T]], float]) -> list[tuple[Row[T], float]]:
+def _fuse[T](*rankings: tuple[list[Row[T]], float]) -> list[tuple[Row[T], float]]:
     """Combine some rankings, each with its weight. The first one breaks ties."""
     rows: dict[str, Row[T]] = {}
     scores: dict[str, float] = defaultdict(float)

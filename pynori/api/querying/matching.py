@@ -22,7 +22,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import chain, compress, islice, repeat
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -52,7 +52,6 @@ from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
 
-T = TypeVar("T")
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
@@ -77,7 +76,7 @@ class _Known(msgspec.Struct):
     certain_during: tuple[datetime, datetime] | None = None  # No certain document expires by the end of that time.
 
 
-class Matching(Generic[T]):
+class Matching[T]:
     """The state of one operation on the matches of a condition.
 
     `includes` are the RQL paths of fields with ids, and the documents that they name are collected in `included`.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 from binascii import a2b_base64
-from typing import Any, TypeVar
+from typing import Any
 
 from pynori.api.mapping import shapes
 from pynori.api.mapping.former_names import report_missed_name
@@ -22,7 +22,6 @@ from pynori.api.querying.rql import Clause, all_of, negated
 from pynori.api.querying.spellings import read_from_former_name
 from pynori.errors import InvalidArgument
 
-T = TypeVar("T")
 _SAMPLE_SIZE = 16  # This many documents are read to find out whether an untyped field holds words or vectors.
 _GROWTH = 4
 
@@ -42,7 +41,7 @@ def sole_path(paths: list[FieldPath], method: str, keyword: str) -> FieldPath:
     return paths[0]
 
 
-def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
+def nearest_rows[T](matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
     """Return the `k` matches that are nearest to `to`, best first."""
     require_current_name(matching, path, "a search by similarity")
     text, search_value = _search_of(matching, path, to)
@@ -108,6 +107,6 @@ def _is_vector(text: str) -> bool:
     """Whether a string is the Base64 of floats. Letters that happen to be Base64 give floats of absurd sizes."""
     try:
         numbers = [abs(number) for (number,) in struct.iter_unpack("<f", a2b_base64(text, strict_mode=True))]
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return False
     return bool(numbers) and all(number < 1e6 for number in numbers) and max(numbers) > 1e-6

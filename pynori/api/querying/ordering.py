@@ -100,7 +100,7 @@ class _Other:
     def __lt__(self, other: _Other) -> bool:
         try:
             return bool(self.value < other.value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return False
 
 
@@ -127,7 +127,7 @@ def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
     return 5, _Other(value)
 
 
-def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:
+def page[T](matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:
     """Return up to `limit` matches from `offset` on, in order. Without keys, that is the order of the index."""
     if limit == 0:
         return []
@@ -146,7 +146,7 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
     return rows[offset:end]
 
 
-def _leading_rows(matching: Matching[T], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
+def _leading_rows[T](matching: Matching[T], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
     """Return the first `count` matches in order, or all for None. Sorted matches of a scan include the next one."""
     if count is None:
         return _sort_and_take(_every_match(matching), keys, None) if keys else list(_every_match(matching))
@@ -161,24 +161,24 @@ def _leading_rows(matching: Matching[T], keys: Sequence[SortKey], count: int | N
     return list(islice(matching.stream_from(first_page, is_short=True), count))
 
 
-def _cuts_tie(rows: list[Row[T]], keys: Sequence[SortKey], edge: int | None) -> bool:
+def _cuts_tie[T](rows: list[Row[T]], keys: Sequence[SortKey], edge: int | None) -> bool:
     """Return whether the rows before and at a position have equal keys."""
     if not edge or edge >= len(rows):
         return False
     return all(key.of(rows[edge - 1]) == key.of(rows[edge]) for key in keys)
 
 
-def _head_of(matching: Matching[T], rows: Iterator[Row[T]], count: int) -> list[Row[T]]:
+def _head_of[T](matching: Matching[T], rows: Iterator[Row[T]], count: int) -> list[Row[T]]:
     """Take the first `count` rows, and after a scan one more, which shows whether they end within a tie."""
     return list(islice(rows, count + 1 if matching.has_scanned else count))
 
 
-def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
+def _every_match[T](matching: Matching[T]) -> Iterator[Row[T]]:
     """Iterate over all matches. They come from one query, and so one snapshot, unless the index rules out nothing."""
     return matching.stream(wanted=None if matching.is_scan else EVERYTHING)
 
 
-def _sort_and_take(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
+def _sort_and_take[T](rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
     """Sort some rows, and return the first `count`, or all for None. Ties keep the order in which they came."""
     # Sort in chunks, and keep only the best so far, so that memory does not grow with the number of rows.
     remaining = iter(rows)
@@ -262,7 +262,7 @@ def _irregular(key: SortKey, expects_numbers: bool = False) -> Clause:
     return any_of(*parts)
 
 
-def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+def _contenders[T](matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Iterate over a set of matches that is certain to contain the first `count` in the order of the keys."""
     first_key = keys[0]
     if first_key.path.is_id and first_key.path.root is not Any:
@@ -276,7 +276,7 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
     return _separate_runs(matching, keys, count) if rows is None else _run(matching, rows, keys, count)
 
 
-def _regular_rows(matching: Matching[T], keys: tuple[SortKey, ...], first_page: Lookup) -> Iterator[Row[T]] | None:
+def _regular_rows[T](matching: Matching[T], keys: tuple[SortKey, ...], first_page: Lookup) -> Iterator[Row[T]] | None:
     """Iterate over the matches in the order of the index, or return None if it may misplace a candidate."""
     exceptions = _exceptions_to(keys)
     hint_key = weakref.ref(matching.documents.database), keys
@@ -297,7 +297,7 @@ def _regular_rows(matching: Matching[T], keys: tuple[SortKey, ...], first_page: 
     return rows
 
 
-def _separate_runs(matching: Matching[T], keys: tuple[SortKey, ...], count: int) -> Iterator[Row[T]]:
+def _separate_runs[T](matching: Matching[T], keys: tuple[SortKey, ...], count: int) -> Iterator[Row[T]]:
     """Yield the contenders among the usual documents, then among the timestamps, and then all irregular ones."""
     order, irregular, timestamps, unusual, _ = _exceptions_to(keys)
     usual_page = matching.first_page(negated(unusual), order, count + 1)
@@ -320,7 +320,7 @@ def _exceptions_to(keys: tuple[SortKey, ...]) -> _Exceptions:
     return _Exceptions(_order_by(keys), irregular, timestamps, any_of(irregular, timestamps), not_numeric)
 
 
-def _run(matching: Matching[T], rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+def _run[T](matching: Matching[T], rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Iterate over the first `count` rows, and then those that the index cannot tell apart from the last of them."""
     head = _head_of(matching, rows, count)
     if len(head) < count or (tie := _tie_of(head[-1], keys)) is None:
@@ -356,7 +356,7 @@ def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
     return rank, True
 
 
-def _run_of_timestamps(matching: Matching[T], page: Lookup, keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+def _run_of_timestamps[T](matching: Matching[T], page: Lookup, keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
     """Yield a run of strings that the index sorts as times, whereas Python sorts them by their spelling.
 
     After `count` rows, it looks among the nearby times for those that are spelt as an earlier string.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -13,11 +13,10 @@ from pynori.api.models import DICTS
 from pynori.api.records import ReceivedDocument
 from pynori.errors import DocumentDoesNotFit
 
-T = TypeVar("T")
 _UNREAD: Any = object()
 
 
-class Row(msgspec.Struct, Generic[T], eq=False):
+class Row[T](msgspec.Struct, eq=False):
     """One version of a candidate document."""
 
     _documents: Documents[T]

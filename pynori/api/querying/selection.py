@@ -22,7 +22,7 @@ from datetime import timedelta
 from functools import partial
 from operator import attrgetter
 from types import GenericAlias
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -77,11 +77,10 @@ from pynori.errors import (
     TimeoutExpired,
 )
 
-T = TypeVar("T")
 _fits = attrgetter("fits")
 
 
-class Match(NamedTuple, Generic[T]):
+class Match[T](NamedTuple):
     """A result of `Collection.nearest` or `Collection.search`.
 
     Attributes:
@@ -109,7 +108,7 @@ class _Total(msgspec.Struct, frozen=True):
             results.total = self.number
 
 
-class Selection(Generic[T]):
+class Selection[T]:
     """The documents that match some conditions, as returned by `Collection.where` and `Session.where`.
 
     A selection is immutable and lazy: `where`, `order_by`, `limit`, `offset`, `include` and `skip_invalid` return a new

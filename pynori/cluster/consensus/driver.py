@@ -457,7 +457,7 @@ class Driver:
             self._count_ticks()  # whether it may vote depends on them
         try:
             self._node.step(message)
-        except (MessageRefused, ProposalDropped):
+        except MessageRefused, ProposalDropped:
             return  # The sender is no longer a member, or its proposal is dropped, and it will repeat that.
         except InvariantBroken as error:
             self.fail(error)

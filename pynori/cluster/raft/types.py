@@ -231,7 +231,7 @@ class Message:
     reject: bool = False
     reject_hint: int = 0
     context: bytes = b""
-    responses: Sequence["Message"] = ()
+    responses: Sequence[Message] = ()
 
 
 # The context of a vote request that a leader ordered by a transfer: voters grant it although they hear a leader.

@@ -26,7 +26,7 @@ def load_positions(folder: Path) -> dict[str, Position]:
     """Return the positions by boot id, or none if the file is missing or damaged. Blocks."""
     try:
         return msgspec.json.decode((folder / _FILE_NAME).read_bytes(), type=dict[str, Position])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
 
 

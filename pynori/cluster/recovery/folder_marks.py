@@ -65,7 +65,7 @@ def read_mark(folder: Path) -> FolderMark:
         record = msgspec.json.decode((folder / RECORD).read_bytes(), type=_Record)
     except FileNotFoundError:
         return FolderMark(Origin.SAME)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return FolderMark(Origin.REBOOTED)
     origin = _find_origin(folder, record)
     return FolderMark(origin, record.group, record.boot if origin is Origin.REBOOTED else "")

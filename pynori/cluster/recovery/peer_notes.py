@@ -87,7 +87,7 @@ def read_notes(folder: Path, node_id: int) -> PeerNotes:
     """Return the notes that the node with this raft id has stored in a folder. Blocks."""
     try:
         notes = msgspec.json.decode((folder / _FILE_NAME).read_bytes(), type=PeerNotes)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return PeerNotes(node_id)
     return notes if notes.node_id == node_id else PeerNotes(node_id)
 

@@ -160,6 +160,6 @@ def read_run_notes(folder: Path, node_id: int) -> RunNotes:
         notes = msgspec.json.decode((folder / _FILE_NAME).read_bytes(), type=RunNotes)
     except FileNotFoundError:
         return RunNotes(node_id)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return RunNotes(node_id, stage="running")
     return notes if notes.node_id == node_id else RunNotes(node_id)

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, ParamSpec
+from typing import Any
 
 from pynori_core.base import CorruptError, EngineError
 
@@ -57,10 +57,8 @@ from pynori.security.keys import Key
 from pynori.upgrade.cluster import levels
 from pynori.upgrade.cluster.unlogged_state import adopt_unlogged_state
 
-P = ParamSpec("P")
 
-
-class Listeners(Generic[P]):
+class Listeners[**P]:
     """The callbacks for one kind of event. If one fails, the error is logged and the others are still called.
 
     Listeners stay as long as what they listen to.

@@ -79,7 +79,7 @@ class CompareExchange:
         """
         try:
             stored = self.get(db, key)
-        except (InvalidArgument, CompareExchangeKeyTooBig, DatabaseDoesNotExist, UnicodeEncodeError):
+        except InvalidArgument, CompareExchangeKeyTooBig, DatabaseDoesNotExist, UnicodeEncodeError:
             return None
         return None if stored is None else bytes(msgspec.json.decode(stored.value, type=ObjectOnly).object)
 

@@ -32,5 +32,5 @@ async def identify(url: str, tls: ClientTls | None, hello: dict[str, object] | N
     try:
         async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
             return msgspec.convert(await ask_node(url, OPERATION, hello or {}, tls), Identity)
-    except (PynoriError, TimeoutError, msgspec.ValidationError):
+    except PynoriError, TimeoutError, msgspec.ValidationError:
         return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,7 +20,6 @@ from pynori.runtime.scheduling.tasks import Tasks
 
 _ANSWER = 1  # the kind of the response's frame, which is JSON
 _TRIES = 3  # of a question to a node that is connected
-T = TypeVar("T")
 
 
 async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
@@ -46,7 +45,7 @@ async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientT
         channel.close()
 
 
-async def ask_while_connected(ask: Callable[[], Awaitable[T | None]], is_away: Callable[[], bool]) -> T | None:
+async def ask_while_connected[T](ask: Callable[[], Awaitable[T | None]], is_away: Callable[[], bool]) -> T | None:
     """Return the response, or None if there is none. A node whose channel is open may be slow, and is asked again."""
     for _ in range(_TRIES):
         response = await ask()

@@ -176,7 +176,7 @@ class Shapes:
 def _installed_memory_gb() -> float:
     try:
         return round(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30, 2)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0
 
 

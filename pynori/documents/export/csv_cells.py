@@ -67,7 +67,7 @@ def read_cell(cell: str) -> str | None:
         return _LITERALS.get(cell, cell)
     try:
         return cell if cell.startswith(("[", "{")) and _validate(cell) else None
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return None
 
 

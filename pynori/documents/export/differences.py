@@ -25,7 +25,7 @@ def value_line(text: bytes) -> ValueLine | None:
     """Parse a line that sets a value. Return None for any other, or for a broken one, which its import rejects."""
     try:
         line: ValueLine = _decode(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return line
 
@@ -36,7 +36,7 @@ def overwritten_owner(snapshot: DocumentSnapshot, text: bytes) -> StreamItem | N
     try:
         owner = line and snapshot.newest(line.id)
         return owner if line and owner and _differs(snapshot, line) else None
-    except (InvalidArgument, ValueError):  # No document can have such an id, name or time.
+    except InvalidArgument, ValueError:  # No document can have such an id, name or time.
         return None
 
 

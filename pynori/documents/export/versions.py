@@ -52,7 +52,7 @@ def is_archived(json: bytes) -> bool:
         return False
     try:
         metadata = members_of(members_of(json).get("@metadata", b"{}"))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return False
     return b"Archived" in bytes(metadata.get("@flags", b"")) and bytes(metadata.get("@archived", b"")) == b"true"
 

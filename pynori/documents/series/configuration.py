@@ -10,7 +10,7 @@ from __future__ import annotations
 import calendar
 from collections.abc import Iterable, Mapping
 from itertools import pairwise
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -19,8 +19,6 @@ from pynori.documents.series.times import Period
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import SERIES_NAME_SIZE_BYTES_MAX, SERIES_POLICIES_MAX
 from pynori.text.filters import lower
-
-Shape = TypeVar("Shape")
 
 RAW_POLICY: Final = "rawpolicy"
 ENDLESS: Final = 2**31 - 1
@@ -192,7 +190,7 @@ def spelling_in(table: Mapping[str, object], name: str) -> str:
     return next((key for key in table if lower(key) == lowered), name)
 
 
-def converted(given: Any, shape: type[Shape]) -> Shape:
+def converted[Shape](given: Any, shape: type[Shape]) -> Shape:
     """Convert JSON values to a struct, in which a null member gets its default. Raises InvalidArgument."""
     try:
         return msgspec.convert(_without_nulls(given or {}), shape)

@@ -85,7 +85,7 @@ class PolicyRound:
             for id, changed in waiting:
                 try:
                     await self._visit(id, changed)
-                except (DocumentDoesNotExist, DocumentConflict):
+                except DocumentDoesNotExist, DocumentConflict:
                     continue
 
         workers = [work() for _ in range(min(len(documents), SERIES_POLICY_DOCUMENTS_AT_ONCE))]

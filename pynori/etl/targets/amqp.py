@@ -71,7 +71,7 @@ def parse_url(url: str) -> tuple[Any, dict[str, str]]:
         raise InvalidArgument("the option keyfile needs the option certfile")
     try:
         return pika.URLParameters(f"{base}?{urlencode(options)}"), tls
-    except (ValueError, TypeError, SyntaxError):
+    except ValueError, TypeError, SyntaxError:
         raise InvalidArgument(f"{_MALFORMED}, with only the options of pika and those for TLS") from None
 
 

@@ -624,7 +624,7 @@ class DocumentTarget(HalvingTarget):
         """Raise InvalidArgument if this script and one of the target would delete each other's originals."""
         try:
             tasks = client.get_json(database_path(self._name, "/tasks"))["OngoingTasks"]
-        except (RequestFailed, msgspec.DecodeError, KeyError):  # the certificate need not be allowed to list tasks
+        except RequestFailed, msgspec.DecodeError, KeyError:  # the certificate need not be allowed to list tasks
             return
         name = find_harmful_return_task(tasks or (), self.setting)
         if name is not None:

@@ -186,5 +186,5 @@ def _time_of(text: str) -> datetime | None:
     try:
         time = parse_timestamp(text) if _TIMESTAMP.fullmatch(text) else None
         return time and (time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

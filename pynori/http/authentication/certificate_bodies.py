@@ -76,7 +76,7 @@ def given_end(definition: dict[str, Any], now: datetime) -> datetime | None:
     try:
         end = parse_timestamp(text)
         end = end.astimezone(UTC) if end.tzinfo else end.replace(tzinfo=UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidArgument(
             f"'NotAfter' must be a timestamp such as 2030-01-31T12:00:00Z, got '{text[:40]}'"
         ) from None

@@ -66,7 +66,7 @@ def decode_in_steps(body: bytes) -> CommandList | None:
         if b'"Commands"' in body[done:]:
             return None
         return CommandList(commands, decode_batch(b'{"Commands":[' + body[done:]).transaction_mode)
-    except (JsonError, msgspec.DecodeError):
+    except JsonError, msgspec.DecodeError:
         return None
 
 

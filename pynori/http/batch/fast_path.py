@@ -90,6 +90,6 @@ def _add_checks(batch: Batch, vectors_json: bytes) -> bool:
     try:
         for id, change_vector in _decode_checks(vectors_json).items():
             batch.check(id, change_vector)
-    except (msgspec.DecodeError, UnicodeError, EngineError):
+    except msgspec.DecodeError, UnicodeError, EngineError:
         return False
     return len(batch) > 0

@@ -98,7 +98,7 @@ def compress(body: bytes, coding: bytes) -> bytes:
 
 def zstd_functions() -> tuple[int, ...]:
     """Return the addresses by which the transport compresses with zstd, or nothing."""
-    return _exported(sys.modules.get("backports.zstd._zstd") or sys.modules.get("_zstd"), ZSTD_EXPORTS)
+    return _exported(sys.modules.get("_zstd"), ZSTD_EXPORTS)
 
 
 def gzip_functions() -> tuple[int, ...]:

@@ -83,7 +83,7 @@ class IdempotentRequests:
             answer = await settle(run())
             is_success = isinstance(answer, Response) and answer.status < _FIRST_ERROR
             digest = await _digest_of_rest(stream) if is_success else b""
-        except (BodyBroken, asyncio.CancelledError):
+        except BodyBroken, asyncio.CancelledError:
             self._keep(request_hash, _unknown_outcome(_INTERRUPTED, url))
             raise
         except Exception as failure:

@@ -214,7 +214,7 @@ def counts_for_limit(document: bytes) -> bool:
     return msgspec.json.decode(document, type=_WithMetadata).metadata.collection != "@hilo"
 
 
-def up_to_limit(documents: Iterator[bytes], limit: int) -> Generator[bytes, None, None]:
+def up_to_limit(documents: Iterator[bytes], limit: int) -> Generator[bytes]:
     """Yield documents until `limit` of them have counted."""
     try:
         while limit and (document := next(documents, None)) is not None:
@@ -224,7 +224,7 @@ def up_to_limit(documents: Iterator[bytes], limit: int) -> Generator[bytes, None
         release(documents)
 
 
-def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
+def as_lines(documents: Iterator[bytes]) -> Generator[bytes]:
     """Yield the documents as JSON lines.
 
     Unlike the results of queries, they are not wrapped in an `Item`: the Node.js client reads only bare documents here.
@@ -236,7 +236,7 @@ def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
         release(documents)
 
 
-def as_object(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
+def as_object(documents: Iterator[bytes]) -> Generator[bytes]:
     """Yield the documents as the JSON object `{"Results":[...]}`."""
     separator = b'{"Results":['
     try:

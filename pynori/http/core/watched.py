@@ -62,6 +62,6 @@ def _query_of(request: Request) -> str | None:
         return None
     try:
         text = msgspec.json.decode(request.body, type=_Query).query if request.body else request.text("query")
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, PynoriError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError, PynoriError:
         return None
     return mask_tokens(text[: limits.MONITOR_TEXT_SIZE_MAX])

@@ -312,7 +312,7 @@ async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) ->
     """
     named = [content for content, _, _ in spans]
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         with contents.held(named):
             for lost in await contents.missing(named):
                 raise Corrupt(f"the content with the hash {lost.hash} is missing. Store the file again.")

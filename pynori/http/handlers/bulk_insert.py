@@ -230,7 +230,7 @@ class Insert:
             async with asyncio.timeout(BULK_INSERT_END_WAIT_MS / 1_000):
                 while await stream.read():
                     pass
-        except (TimeoutError, BodyBroken, PynoriError):
+        except TimeoutError, BodyBroken, PynoriError:
             return  # some clients wait for the answer first; the array was complete
 
     def cut(self, data: bytes) -> list[BulkCommand]:
@@ -437,7 +437,7 @@ def same_content(sent: bytes, stored: bytes) -> bool:
             return False
     try:
         return equal(without_server_owned(sent), without_server_owned(stored))
-    except (msgspec.DecodeError, AttributeError, TypeError, RecursionError):
+    except msgspec.DecodeError, AttributeError, TypeError, RecursionError:
         return False
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain, starmap
+from itertools import chain
 from typing import Any
 
 from pynori_core.base import EngineError
@@ -142,7 +142,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
         if not request_id:
             raise
         raise RequestTimeout(str(error)) from error  # the client repeats it at the next node
-    except (ClusterTransactionConcurrency, DuplicateValue):
+    except ClusterTransactionConcurrency, DuplicateValue:
         if index := state.transactions.index_of(request_id):  # it is repeated, and its first attempt is committed
             return index
         raise
@@ -208,7 +208,7 @@ def propose_all(commands: Sequence[AnyCommand], proposal: Proposal) -> None:
 def answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
     """Build the response. `applied` has the results of the commands for documents."""
     writes = [command for command in commands if isinstance(command, DOCUMENT_COMMANDS)]
-    documents = starmap(document_answer, zip(writes, applied, strict=True))
+    documents = map(document_answer, writes, applied, strict=True)
     values = (command.answer(index) for command in commands if isinstance(command, ValueCommand))
     results = gil.encoded(chain(documents, values))
     return Response(201, b"".join((b'{"Results":', results, b',"TransactionIndex":%d}' % index)))

@@ -130,7 +130,7 @@ def shown_value(database: Database, key: str, value: msgspec.Raw) -> msgspec.Raw
         return value
     try:
         document = database.get(key.removeprefix(GUARD_PREFIX), metadata_only=True)
-    except (DocumentConflict, InvalidArgument, WrongShard):
+    except DocumentConflict, InvalidArgument, WrongShard:
         return value
     expires = None if document is None else cut(fields_of(document.json), (METADATA, "@expires"))
     if expires is None:

@@ -159,7 +159,7 @@ def with_extensions(request: Request, database: Database, ids: list[str], loaded
         if snapshot.outline(ids, request.texts("include"))[0] != loaded.etag:
             return None  # documents and their extensions come from one snapshot
         members = extension_members(request, snapshot, ids, True)
-    except (LimitExceeded, EngineError):
+    except LimitExceeded, EngineError:
         return None
     finally:
         snapshot.close()

@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import compress
-from typing import TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -31,8 +30,6 @@ from pynori.http.core.request import OWN_SITES, Request
 from pynori.http.core.response import Deferred, Reply, Response, json_response
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
-
-Result = TypeVar("Result")
 
 
 async def take_next(request: Request) -> Response:
@@ -123,7 +120,7 @@ async def _take_many(
     return free_numbers
 
 
-async def _run_by_size(count: int, work: Callable[[], Result]) -> Result:
+async def _run_by_size[Result](count: int, work: Callable[[], Result]) -> Result:
     """Run `work` on `count` ids, in a thread if they are many."""
     return await gil.run(count > limits.GIL_STEP_ITEMS, work)
 
@@ -207,7 +204,7 @@ def _stem_of(request_id: str) -> str:
     return sha256(request_id.encode(errors="surrogatepass")).hexdigest()[:32]
 
 
-async def write_identified(
+async def write_identified[Result](
     request: Request, database: Database, names: Sequence[str], write: Callable[[Sequence[str]], Awaitable[Result]],
     beside: Container[bytes] = (),
 ) -> Result:  # fmt: skip

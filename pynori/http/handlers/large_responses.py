@@ -26,7 +26,7 @@ from pynori.runtime.scheduling.memory_budget import Claim
 async def document_pieces(
     request: Request, snapshot: DocumentSnapshot, entries: Iterable[tuple[bytes, str]], metadata_only: bool = False,
     seen: Callable[[bytes], None] | None = None,
-) -> AsyncGenerator[bytes, None]:  # fmt: skip
+) -> AsyncGenerator[bytes]:  # fmt: skip
     """For each (text, id) in `entries`, yield the text and then the document's JSON, or null. Raises: Overloaded.
 
     `seen` is called with the JSON of each document.
@@ -92,7 +92,7 @@ def _listing(
     except EngineError as error:
         raise from_engine(error) from error
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         with closing(database.snapshot()) as snapshot:
             steps = gil.in_steps(with_commas(head.id for head in iter(scan(snapshot).next_head, None)))
             yield b'{"Results":['

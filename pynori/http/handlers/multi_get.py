@@ -91,7 +91,7 @@ def entries_of(request: Request) -> list[Entry]:
     check_values(request.body)
     try:
         entries = decode_entries(request.body).requests
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         request.json_object()  # says so if it is not JSON
         raise InvalidArgument(NO_REQUESTS) from None
     check_entries(entries)

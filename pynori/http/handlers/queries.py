@@ -17,7 +17,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.plans import Call, Finished, LeftToPython, is_metadata_only
@@ -77,7 +77,6 @@ if TYPE_CHECKING:
     from pynori.server.databases.open_database import OpenDatabase
     from pynori.server.server import Server
 
-T = TypeVar("T")
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
 STAMP_KEY: Final = STAMP_FIELD.lower().encode()
@@ -377,7 +376,7 @@ async def execute(
     return answer_of(request, planned, await request.server.query_threads.answer(planned, begin), content_type)
 
 
-async def with_known_indexes(request: Request, plan: Callable[[], Awaitable[T]]) -> T:
+async def with_known_indexes[T](request: Request, plan: Callable[[], Awaitable[T]]) -> T:
     """Plan a query. If its index is unknown, catch up with the cluster, which may have it, and try again."""
     try:
         return await plan()
@@ -506,7 +505,7 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
     return await run_planned(request, planned, form, is_checked=is_checked)
 
 
-async def rehearsal(request: Request, planned: PlannedQuery, first_run: Callable[[], T]) -> T:
+async def rehearsal[T](request: Request, planned: PlannedQuery, first_run: Callable[[], T]) -> T:
     """Do the first of two runs of a query in a thread. After an error there is no second."""
     try:
         return await request.server.query_threads.run(first_run, planned.job)

@@ -81,7 +81,7 @@ async def resolve(request: Request) -> Response:
             await database.delete(id, union)
             return Response(204)
         return put_answer(await store_body(request, database, id, union))
-    except (ConcurrencyError, DocumentConflict):
+    except ConcurrencyError, DocumentConflict:
         raise refusal from None
 
 

@@ -67,7 +67,7 @@ async def post(request: Request, parsed: ParsedBatch) -> Response:
         return await batch.settle()
     try:
         return await batch.commit()
-    except (TimeoutExpired, UnknownOutcome):
+    except TimeoutExpired, UnknownOutcome:
         raise  # This very request is stored, or may be.
     except PynoriError as error:
         if (receipt := _find_receipt(request)) is not None:

@@ -47,7 +47,7 @@ class ServerCommitter(Committer):
         await self._database.finish_writes()
 
 
-async def compute(size_bytes: int, call: Callable[[], T]) -> T:
+async def compute[T](size_bytes: int, call: Callable[[], T]) -> T:
     """Make a call whose time grows with `size_bytes`."""
     return await gil.run(size_bytes > _LOOP_SIZE_BYTES_MAX, call)
 

@@ -85,7 +85,7 @@ def _stamp_in(response: StreamResponse) -> str:
     return "" if match is None else match[1]
 
 
-async def _pieces_of(parts: list[_Part], opened: AsyncExitStack) -> AsyncGenerator[bytes, None]:
+async def _pieces_of(parts: list[_Part], opened: AsyncExitStack) -> AsyncGenerator[bytes]:
     async with opened:
         yield start_of_shards(len(parts))
         for part in parts:

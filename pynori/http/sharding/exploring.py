@@ -113,7 +113,7 @@ async def export(orchestrator: Orchestrator) -> Answer:
     count = request.number("pagesize", PAGE_SIZE_MAX, 0, PAGE_SIZE_MAX)
     form = validate_format(to_lower(request.text("format", "json")))
 
-    async def read() -> AsyncGenerator[list[bytes], None]:
+    async def read() -> AsyncGenerator[list[bytes]]:
         batch: list[bytes] = []
         size_bytes = 0
         async with aclosing(await listings.newest(orchestrator, request.text("name"), count)) as documents:

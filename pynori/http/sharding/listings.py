@@ -164,7 +164,7 @@ class _ShardRows:
             await close_items(rest)
 
 
-async def _merge_rows(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes, None]:
+async def _merge_rows(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes]:
     """Merge the rows of the shards by key, and yield the JSON of those from position `start` to before `end`."""
     try:
         firsts = [(await part.next(), position) for position, part in enumerate(parts)]
@@ -196,7 +196,7 @@ async def _close_lists(parts: Sequence[_ShardRows]) -> None:
         await part.close()
 
 
-async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes, None]:
+async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes]:
     """Return the JSON of the newest documents of a collection, or for an empty name of all collections."""
     return _merge_rows(await _open_lists(orchestrator, "recent", count, "whole", name), 0, count)
 

@@ -178,7 +178,7 @@ class _Load:
             async for piece in pieces:
                 yield piece
 
-    async def pieces(self) -> AsyncGenerator[bytes, None]:
+    async def pieces(self) -> AsyncGenerator[bytes]:
         """Yield the body: the documents, then those that they include, and then the other included data."""
         yield b'{"Results":['
         separator = b""

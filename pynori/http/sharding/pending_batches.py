@@ -61,6 +61,6 @@ def _collection_read_by(request: Request) -> bytes:
 def _posted_ids(request: Request) -> list[str]:
     try:
         posted = _decode_posted(request.body)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The handler judges the body.
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:  # The handler judges the body.
         return []
     return list(filter(None, posted.ids if isinstance(posted, _PostedIds) else posted))

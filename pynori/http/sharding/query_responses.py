@@ -28,7 +28,7 @@ from pynori.sharding.queries.members import further_members, included_documents
 from pynori.sharding.queries.page import ShardedQuery, needed_shards
 from pynori.sharding.shards import together
 
-Pieces = AsyncGenerator[bytes, None]
+Pieces = AsyncGenerator[bytes]
 Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
 
 

@@ -82,7 +82,7 @@ async def _forward(
     except NoResponse as error:
         if not may_repeat:
             raise _unknown_outcome(target, error) from error
-    except (Unavailable, DiskFull):
+    except Unavailable, DiskFull:
         pass  # Nothing was written.
     return await settle(run_here())
 
@@ -158,7 +158,7 @@ async def _serve(
     try:
         with listener.server.sharding.calls.delaying_stop():
             return result_of(await settle(route.call(request, is_admitted=not route.is_audited)))
-    except (Unavailable, DiskFull):
+    except Unavailable, DiskFull:
         raise
     except PynoriError as error:
         return result_of(error_response(error, request.url))

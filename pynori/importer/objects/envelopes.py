@@ -116,7 +116,7 @@ def stream_items(rows: Iterator[Row], *, allow_partial: bool) -> Iterator[Row]:
     for row in rows:
         try:
             line = msgspec.json.decode(row.text, type=_StreamLine)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             yield row
             continue
         check_response_member("Error", bytes(line.error).decode(), allow_partial=allow_partial)
@@ -152,7 +152,7 @@ def whole_rows(rows: Iterator[Row]) -> Iterator[Row]:
 def _is_json(text: bytes) -> bool:
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 
@@ -165,7 +165,7 @@ def couchdb_document(row: Row) -> Row:
     """The document within a row of `_all_docs`."""
     try:
         document = bytes(msgspec.json.decode(row.text, type=_CouchRow).doc)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return row
     if document == b"null":
         return Row(row.line, row.text, "the row has no document; query CouchDB with include_docs=true")

@@ -157,7 +157,7 @@ class Scanner:
         try:
             data = b"[" + self._text[self._position :].encode()
             objects = _split(data[: ArrayFramer().scan(data)] + b"]")
-        except (JsonError, ValueError, msgspec.DecodeError, RecursionError):
+        except JsonError, ValueError, msgspec.DecodeError, RecursionError:
             return []
         elements = []
         for raw in objects:
@@ -176,7 +176,7 @@ class Scanner:
             try:
                 data = text[start:end].encode().rstrip()
                 _validate(data)
-            except (ValueError, msgspec.DecodeError, RecursionError):
+            except ValueError, msgspec.DecodeError, RecursionError:
                 break
             rows.append(Row(line, data))
             start, line = end + 1, line + 1

@@ -69,7 +69,7 @@ def read_records(pieces: Iterable[str], dialect: Dialect, first_line: int = 1) -
             slot.append(text)
             try:
                 cells = next(regular)
-            except (csv.Error, IndexError):  # IndexError: it wants another line
+            except csv.Error, IndexError:  # IndexError: it wants another line
                 pass
             else:
                 yield Record(number, cells, text)

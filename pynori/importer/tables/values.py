@@ -112,7 +112,7 @@ def _short_date(formats: tuple[str, ...], text: str) -> str | None:
             else:
                 continue
             written = iso_moment(moment) if has_time else moment.date().isoformat()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
         if seventh := _SEVENTH_DIGIT.search(text):  # Python's moments have only six
             written = written[:26] + seventh[1] + written[27:]
@@ -129,6 +129,6 @@ def _json(is_declared: bool, text: str) -> str | None:
     """Return text that is valid JSON unchanged, or None. In an undeclared column, only arrays and objects count."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     return text if is_declared or text[0] in "[{" else None

@@ -389,7 +389,7 @@ class IndexSource:
         index = self.index = self.found.latest
         try:
             return None if index.is_deleted else moment_at_once(index, self._wait_ms is not None)
-        except (IndexDoesNotExist, OperationFailed):
+        except IndexDoesNotExist, OperationFailed:
             if index.latest.is_deleted or index.is_reopening or index.is_auto:
                 return None
             raise

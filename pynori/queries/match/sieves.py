@@ -62,7 +62,7 @@ def sieve_for(plan: Plan, values: Values, documents: DocumentSnapshot) -> Sieve 
         first_key = keys[0] if keys else None
         depth = _depth_of(plan, can_rank=not keys or first_key is not None)
         return Sieve(documents, plan.collection, list(translator.fields), condition, depth, first_key)
-    except (_NeedsAll, InvalidQuery, ValueError):  # Whether a wrong value is an error is for the matcher to say.
+    except _NeedsAll, InvalidQuery, ValueError:  # Whether a wrong value is an error is for the matcher to say.
         return None
 
 

@@ -148,7 +148,7 @@ def finish_replacement(folder: Path) -> None:
     staged = folder / REPLACING
     try:
         lock = os.open(staged, os.O_RDONLY | os.O_DIRECTORY)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)  # two processes may open the folder at once

@@ -1,16 +1,11 @@
-"""Zstandard: the standard library's module from Python 3.14 on, and its backport before."""
+"""The standard library's Zstandard, with an error that names the remedy where Python was built without it."""
 
-import sys
-
-if sys.version_info >= (3, 14):
-    try:
-        from compression import zstd
-    except ImportError as error:
-        raise ImportError(
-            "Pynori needs compression.zstd, and this Python was built without it. "
-            "Install libzstd (Debian: libzstd-dev; Homebrew: zstd), and then build Python again."
-        ) from error
-else:
-    from backports import zstd
+try:
+    from compression import zstd
+except ImportError as error:
+    raise ImportError(
+        "Pynori needs compression.zstd, and this Python was built without it. "
+        "Install libzstd (Debian: libzstd-dev; Homebrew: zstd), and then build Python again."
+    ) from error
 
 __all__ = ["zstd"]

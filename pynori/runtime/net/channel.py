@@ -34,7 +34,6 @@ from pynori.protocol.hello import PROTOCOL, RELEASE, require_same_protocol
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls, dial
-from pynori.runtime.scheduling import timeouts
 
 PATH = "/cluster/channel"
 UPGRADE = "pynori-channel"  # in the field `Upgrade`. A server that lacks this name does not compare protocol numbers.
@@ -243,7 +242,7 @@ class _Opening(asyncio.Protocol):
             return
         try:
             message = msgspec.json.decode(self._body).get("Message")
-        except (msgspec.DecodeError, AttributeError):
+        except msgspec.DecodeError, AttributeError:
             message = None
         reason = str(message or f"status {self._parser.get_status_code()}")
         code = self._fields.get(_CODE_FIELD, b"").decode("latin-1")
@@ -313,7 +312,7 @@ async def connect(
     except (ConnectionError, ValueError) as error:
         raise ChannelClosed(str(error)) from None
     try:
-        async with timeouts.timeout_at(deadline):
+        async with asyncio.timeout_at(deadline):
             return await opening.opened
     except TimeoutError:
         transport.abort()

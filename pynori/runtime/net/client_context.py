@@ -1,4 +1,4 @@
-"""The TLS context for connections to other systems, which accepts on every Python what it accepts on 3.11."""
+"""The TLS context for connections to other systems, without the strict checks of certificates that Python adds."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ from pathlib import Path
 def create_client_context(authorities: Path | str | None = None) -> ssl.SSLContext:
     """Return a context that verifies a server's name and chain, by a file of authorities or else by the system's."""
     context = ssl.create_default_context(cafile=authorities)
-    # Python 3.13 added this flag. It refuses what MySQL and a plain `openssl req -x509` generate.
+    # This flag refuses what MySQL and a plain `openssl req -x509` generate.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -39,7 +39,7 @@ class ConnectionOwners:
         try:
             self._kernel.send(request)
             kind, ports, user_id, inode = _DIAG_RESPONSE.unpack_from(self._kernel.recv(_DIAG_RESPONSE_SIZE_MAX))
-        except (OSError, struct.error):
+        except OSError, struct.error:
             return None
         # Without a connection, the kernel reports a socket that listens at the peer's port. A socket that its process
         # has closed has no inode, and is reported as root's.

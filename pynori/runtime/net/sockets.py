@@ -18,7 +18,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from typing import TYPE_CHECKING, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from pynori import __version__
 from pynori.limits import LISTEN_BACKLOG
@@ -26,13 +26,11 @@ from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
 from pynori.runtime.net.client_context import create_client_context
 from pynori.runtime.net.tls import Handshake, Handshakes
-from pynori.runtime.scheduling import timeouts
 from pynori.runtime.system.host import defer_accepts, port_owner
 
 if TYPE_CHECKING:
     from pynori_core.net import Network
 
-AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
 _ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
 _NOT_A_NODE = "its certificate is not that of a node of this cluster"
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
@@ -174,7 +172,7 @@ def _cannot_listen(address: Address, error: OSError) -> OSError:
     return OSError(error.errno, f"cannot listen on port {address.port} of {address.host}: {error.strerror or error}")
 
 
-async def dial(
+async def dial[AnyProtocol: asyncio.Protocol](
     address: Address, make: Callable[[], AnyProtocol], timeout_ms: int, tls: ClientTls | None = None
 ) -> tuple[asyncio.Transport, AnyProtocol]:
     """Connect to an address. `make` makes the protocol of the connection.
@@ -182,7 +180,7 @@ async def dial(
     Raises: ConnectionError, after `timeout_ms` at the latest.
     """
     try:
-        async with timeouts.timeout(timeout_ms / 1_000):
+        async with asyncio.timeout(timeout_ms / 1_000):
             if address.is_secure:
                 return await _dial_secure(address, make, tls or _system_tls())
             return await asyncio.get_running_loop().create_connection(make, address.host, address.port)
@@ -190,7 +188,7 @@ async def dial(
         raise _not_reached(address, error, timeout_ms) from error
 
 
-async def _dial_secure(
+async def _dial_secure[AnyProtocol: asyncio.Protocol](
     address: Address, make: Callable[[], AnyProtocol], tls: ClientTls
 ) -> tuple[asyncio.Transport, AnyProtocol]:
     """Connect with TLS. Verify the peer by its authority first, and then connect again to check it as a known node."""

@@ -10,7 +10,7 @@ import asyncio
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, groupby, islice
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from pynori_core.base import bytes_of
@@ -18,16 +18,15 @@ from pynori_core.base import bytes_of
 from pynori.limits import GIL_STEP_ITEMS, GIL_STEP_SIZE_BYTES
 from pynori.runtime.system.rand import SystemRand
 
-Item = TypeVar("Item")
 MARK_SIZE_BYTES = 38  # of the object that stands for a large one: {"32 random digits":0}
 
 
-async def run(is_long: bool, work: Callable[[], Item]) -> Item:
+async def run[Item](is_long: bool, work: Callable[[], Item]) -> Item:
     """Do long work in a thread, and short work at once."""
     return await asyncio.to_thread(work) if is_long else work()
 
 
-def in_steps(items: Iterable[Item]) -> Iterator[list[Item]]:
+def in_steps[Item](items: Iterable[Item]) -> Iterator[list[Item]]:
     """Yield the items in lists of at most GIL_STEP_ITEMS."""
     rest = iter(items)
     while step := list(islice(rest, GIL_STEP_ITEMS)):
@@ -56,7 +55,7 @@ def encoded(items: Iterable[Any]) -> bytes:
     return b"".join((b"[", inside, b"]"))
 
 
-def decoded(decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes, ...]) -> Item:
+def decoded[Item](decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes, ...]) -> Item:
     """Return `decode(text)`, for structs whose fields named in `raw_names` have the type `msgspec.Raw`.
 
     msgspec would hold the GIL while it skips over a large object in such a field. Each of those is therefore replaced

@@ -13,11 +13,9 @@ import sys
 import threading
 from collections.abc import Callable
 from functools import cache, partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pynori.runtime.system.imports import loaded
-
-AnyLock = TypeVar("AnyLock")
 
 
 def is_patched(module: str = "threading") -> bool:
@@ -135,7 +133,7 @@ def _install_tracer() -> None:
     settrace(_tracers[thread_id])
 
 
-class PatchableLock(Generic[AnyLock]):
+class PatchableLock[AnyLock]:
     """Declares an attribute for a lock under which code waits, and which may be older than gevent's patch.
 
     gunicorn patches its workers after `--preload` has opened the database. A real lock would block all their greenlets,

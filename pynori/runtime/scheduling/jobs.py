@@ -169,7 +169,7 @@ def charge(cpu_ms: float) -> None:
             job._charged_ms += cpu_ms
 
 
-def checked(items: Iterable[Result]) -> Iterator[Result]:
+def checked[Result](items: Iterable[Result]) -> Iterator[Result]:
     """Yield the items, and call `check` after every ITEMS_UNCHECKED of them."""
     for count, item in enumerate(items, 1):
         if count % ITEMS_UNCHECKED == 0:

@@ -79,14 +79,14 @@ class Pool(ThreadPoolExecutor):
         return future
 
 
-def submit_alone(call: Callable[[], T]) -> Future[T]:
+def submit_alone[T](call: Callable[[], T]) -> Future[T]:
     """Run a call in a thread of its own. Raises RuntimeError if none can be started."""
     future: Future[T] = Future()
     start("call", partial(run_once, future, [call]))
     return future
 
 
-def run_once(future: Future[T], calls: list[Callable[[], T]]) -> None:
+def run_once[T](future: Future[T], calls: list[Callable[[], T]]) -> None:
     """Run the single call in `calls` and set the future's outcome, unless another thread has already taken the call."""
     try:
         call = calls.pop()

@@ -12,10 +12,9 @@ import ssl
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 T = TypeVar("T")
-P = ParamSpec("P")
 _POLL_MS_MAX = 2**31 - 1
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -98,7 +97,7 @@ class WaitingSocket:
         return bool(self._poll.poll(self.timeout_ms if self.timeout_ms < _POLL_MS_MAX else _POLL_MS_MAX))
 
 
-def run_blocking(call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
+def run_blocking[**P, T](call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
     """Call a function that may block. A fiber hands it to a thread."""
     if (fiber := running.fiber) is None:
         return call(*arguments, **keywords)

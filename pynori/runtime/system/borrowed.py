@@ -18,7 +18,7 @@ WORKING_VERSIONS = {
     "ngh2": "0.3.0",
     "pynacl": "1.6.2",
     "pyopenssl": "26.5.1",
-    "quickjs-ng": "0.17.0.2",
+    "quickjs-ng": "0.18.0.2",
 }
 
 

@@ -327,7 +327,7 @@ def tcp_progress(connection: socket.socket) -> tuple[int, int, int] | None:
         return None
     try:
         return _TCP_INFO.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
 
 
@@ -371,7 +371,7 @@ def is_runnable(process_id: int) -> bool:
 
     try:
         state = subprocess.check_output(["/bin/ps", "-o", "state=", "-p", str(process_id)])
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return False
     return state.strip().startswith(b"R")
 

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 
 from pynori.runtime.threadsafe.locking import Locked
 
-Key = TypeVar("Key", bound=Hashable)
-Value = TypeVar("Value")
 
-
-class _Entry(Generic[Value]):
+class _Entry[Value]:
     """A cached value. Entries are hashed and compared by identity."""
 
     __slots__ = ("size", "value")
@@ -22,7 +18,7 @@ class _Entry(Generic[Value]):
         self.size = size
 
 
-class LruCache(Locked, Generic[Key, Value]):
+class LruCache[Key: Hashable, Value](Locked):
     """Keeps values up to a total size, and drops the least recently used ones first.
 
     A value has the size 1 unless `put` is given another, so that `size_max` is a number of values by default. The

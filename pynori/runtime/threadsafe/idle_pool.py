@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import socket
-from typing import Generic, TypeVar
 
 from pynori.runtime.threadsafe.locking import Locked
 
-Resource = TypeVar("Resource")
 
-
-class IdlePool(Locked, Generic[Resource]):
+class IdlePool[Resource](Locked):
     """A stack of idle resources. The child of a fork starts with an empty one, since they belong to its parent."""
 
     def __init__(self) -> None:

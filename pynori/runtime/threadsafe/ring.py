@@ -8,12 +8,10 @@ from __future__ import annotations
 import threading
 from collections import deque
 from itertools import islice
-from typing import Any, Generic, TypeVar
-
-Entry = TypeVar("Entry")
+from typing import Any
 
 
-class Ring(Generic[Entry]):
+class Ring[Entry]:
     """Keeps the last `count_max` entries. A reader's *cursor* is the number that had been added at its last read."""
 
     __slots__ = ("_added", "_entries", "_lock")

@@ -5,12 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from itertools import starmap
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def call_if_acquired(lock: threading.Lock | threading.RLock, call: Callable[[], T], wait_s: float = 0) -> T | None:
+def call_if_acquired[T](lock: threading.Lock | threading.RLock, call: Callable[[], T], wait_s: float = 0) -> T | None:
     """Return the result of a call under a lock, or None if the lock is not free within `wait_s`."""
     outcome: list[bool] = []
     try:

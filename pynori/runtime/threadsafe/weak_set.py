@@ -5,15 +5,12 @@ Iterating over a `weakref.WeakSet` raises RuntimeError when another thread adds 
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
 from weakref import ref
 
 from pynori.runtime.threadsafe.locking import Locked
 
-Member = TypeVar("Member")
 
-
-class SharedWeakSet(Locked, Generic[Member]):
+class SharedWeakSet[Member](Locked):
     """A member leaves the set when nothing else refers to it."""
 
     def __init__(self) -> None:

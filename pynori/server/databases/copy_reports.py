@@ -86,7 +86,7 @@ class CopyReports:
             try:
                 async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
                     return await self._ask_at(node["url"], hello)
-            except (PynoriError, TimeoutError, msgspec.ValidationError):
+            except PynoriError, TimeoutError, msgspec.ValidationError:
                 return None
 
         return await ask_while_connected(ask_once, lambda: tag in state.away())
@@ -171,6 +171,6 @@ class CopyReports:
         try:
             async with asyncio.timeout(_CONFIRMATION_WAIT_S):
                 await opened.strong.member.read_barrier()
-        except (PynoriError, TimeoutError):
+        except PynoriError, TimeoutError:
             return None
         return opened

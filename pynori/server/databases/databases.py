@@ -162,7 +162,7 @@ class Databases(OpenDatabases):
                     opened, _ = self.look_up(to_lower(name))
                 if opened is not None:
                     await opened.indexes.reconcile()
-        except (PynoriError, TimeoutError):
+        except PynoriError, TimeoutError:
             return False
         return self.followed(name) != before
 

@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
-from typing import TypeVar
 
 from pynori import limits
 from pynori.cluster.model import database_topology as groups
@@ -42,7 +41,6 @@ from pynori.server.databases.copy_reports import CopyReports
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_databases import OpenDatabases
 
-T = TypeVar("T")
 FORCED_HAND_OVER_MS = 2_000  # even a forced removal saves what can be sent quickly
 LOOK_MS_MIN = 10  # the pause between two surveys doubles from this up to REPLICATION_NEWS_MS
 DATABASES_AT_ONCE = 16  # How many databases of a leaving node are handled concurrently.
@@ -237,7 +235,7 @@ class Removal:
         return {name: losses[name] for name in names if losses.get(name)}
 
 
-async def for_databases(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> None:
+async def for_databases[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> None:
     """Do the work for several databases at a time, skip those that are deleted meanwhile, and raise the first error."""
     gate = asyncio.Semaphore(DATABASES_AT_ONCE)
 

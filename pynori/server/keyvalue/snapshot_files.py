@@ -128,7 +128,7 @@ class Reader:
         self._file = PieceReader(self._open.enter_context(self._destination.read(self._name)), self.address)
         try:
             self.summary = msgspec.json.decode(self._file.summary_text, type=Summary)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise Corrupt(f"{self.address} is not a snapshot of the key-value service") from None
         if self.summary.shards_format not in range(1, FORMAT + 1):
             raise StorageFailed(

@@ -204,7 +204,7 @@ class Snapshots:
         self._hosting().host.position(shard, outcome)
         return await outcome.next()
 
-    async def _parts_of(self, shard: int) -> AsyncGenerator[bytes, None]:
+    async def _parts_of(self, shard: int) -> AsyncGenerator[bytes]:
         outcome: Outcome[bytes | None] = Outcome()
         export = self._hosting().host.keys.export(shard, outcome)
         try:

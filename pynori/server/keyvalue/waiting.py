@@ -6,14 +6,11 @@ Only operations that are not on the hot path use this.
 from __future__ import annotations
 
 import asyncio
-from typing import Generic, TypeVar
 
 from pynori.errors import PynoriError
 
-T = TypeVar("T")
 
-
-class Outcome(Generic[T]):
+class Outcome[T]:
     """A callback that queues the results or errors it gets, for `next` to await."""
 
     def __init__(self) -> None:

@@ -362,7 +362,7 @@ class ClusterTransactions(Part):
         """
         try:
             results = await self._submit(group)
-        except (BadRequest, Conflict, OperationFailed):
+        except BadRequest, Conflict, OperationFailed:
             return False
         for transaction, own in zip(group, results, strict=True):
             self._note(transaction, own)
@@ -373,7 +373,7 @@ class ClusterTransactions(Part):
             try:
                 (results,) = await self._submit([transaction])
                 break
-            except (ConcurrencyError, DocumentConflict):
+            except ConcurrencyError, DocumentConflict:
                 # Another instance or a client has written the document since its version was read.
                 if not tries_left:
                     raise

@@ -143,7 +143,7 @@ def verify(files: list[Path]) -> Iterator[str]:
             for number, line in enumerate(file, 1):
                 try:
                     stated = msgspec.json.decode(line, type=dict).get("previous")
-                except (msgspec.DecodeError, UnicodeDecodeError):
+                except msgspec.DecodeError, UnicodeDecodeError:
                     yield f"{path.name}, line {number}: the line is truncated or damaged"
                 else:
                     if previous not in (None, stated):

@@ -449,7 +449,7 @@ def _parse_bucket_ranges(ranges: Any, numbers: Sequence[int]) -> list[Buckets]:
     try:
         starts = [entry["BucketRangeStart"] for entry in ranges]
         owners = [entry["ShardNumber"] for entry in ranges]
-    except (TypeError, KeyError):
+    except TypeError, KeyError:
         starts, owners = [], []
     are_numbers = all(type(value) is int for value in (*starts, *owners))
     is_ascending = are_numbers and starts[:1] == [0] and starts == sorted(set(starts)) and starts[-1] < BUCKET_COUNT

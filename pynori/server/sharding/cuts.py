@@ -27,7 +27,7 @@ from pynori.sharding.instance import ShardInstance
 Result = TypeVar("Result")
 
 
-async def take_at_cut(
+async def take_at_cut[Result](
     opened: OpenDatabase, state: ClusterState, orders: Items, take: Callable[[int], Result]
 ) -> Result:
     """Wait for the cut, and return the result of `take`, which gets its raft index and takes this shard's snapshot.

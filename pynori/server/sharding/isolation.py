@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from pynori_core.documents import DocumentSnapshot
 
@@ -26,7 +26,6 @@ from pynori.sharding.fetches import read_documents
 from pynori.sharding.instance import ShardInstance
 from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_changed_etags
 
-T = TypeVar("T")
 SURVEY_CALL: Final = "survey"
 CONFIRM_SURVEY_CALL: Final = "confirm survey"
 FETCH_CALL: Final = "fetch with etag"
@@ -158,7 +157,7 @@ async def _find_changing(
     return await instance.read_in_thread(find_changing, opened.database, batches, collection_keys) if batches else []
 
 
-async def _read(opened: OpenDatabase, ids: Sequence[str], read: Callable[[], T]) -> T:
+async def _read[T](opened: OpenDatabase, ids: Sequence[str], read: Callable[[], T]) -> T:
     if len(ids) > limits.LOOP_ITEMS_MAX or opened.database.cold_reads.are_likely:
         return await instance_of(opened).read_in_thread(read)
     return read()

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import ExitStack, asynccontextmanager, closing
 from datetime import datetime
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -57,7 +57,6 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.sharding.queries.shard_context import queried_shards
 from pynori.sharding.shards import Shards, together
 
-T = TypeVar("T")
 CALL: Final = "partial result"
 BATCH_SIZE_BYTES: Final = MIB // 2
 
@@ -280,7 +279,7 @@ async def from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncI
 
 
 @asynccontextmanager
-async def ask_all(
+async def ask_all[T](
     shards: Shards, question: Question, source_type: type[T]
 ) -> AsyncIterator[tuple[list[T], list[Items]]]:
     """Yield the source of each shard that the query reads, and the stream of its rows."""

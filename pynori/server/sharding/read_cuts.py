@@ -199,10 +199,7 @@ class OpenedQuery(Protocol):
     async def aclose(self) -> None: ...
 
 
-Opened = TypeVar("Opened", bound=OpenedQuery)
-
-
-async def open_at_cut(
+async def open_at_cut[Opened: OpenedQuery](
     shards: Shards,
     rand: Rand,
     request: QueryRequest,
@@ -254,7 +251,7 @@ async def scan_at_cut(
     await held.aclose()
 
 
-def _at_moment(run: Callable[[QueryRequest], Awaitable[T]], request: QueryRequest) -> Callable[[str], Awaitable[T]]:
+def _at_moment[T](run: Callable[[QueryRequest], Awaitable[T]], request: QueryRequest) -> Callable[[str], Awaitable[T]]:
     return lambda moment_id: run(replace(request, moment_id=moment_id))
 
 

@@ -127,7 +127,7 @@ class _ClusterTarget(CatalogTarget):
 
 async def export_dump(
     server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the bytes of a dump, which threads produce. Raises PynoriError. The caller ends the operation."""
     next_report_ms = 0.0
     write = _pieces_of_one if opened.shard.instance is None else _pieces_of_shards
@@ -144,7 +144,7 @@ async def export_dump(
 
 async def _pieces_of_one(
     server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     job = Job(opened.database.id)
     with closing(opened.database.snapshot()) as snapshot:
         catalog = _catalog(server.state, opened, opened.database.conflict_count > 0, options, result)
@@ -155,7 +155,7 @@ async def _pieces_of_one(
 
 async def _pieces_of_shards(
     server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     async with aclosing(await JoinedSections.open(server, opened.name, options, result)) as joined:
         catalog = _catalog(server.state, opened, joined.has_conflicts, options, result)
         pieces = file_pieces(joined.sections(), catalog, options, result)

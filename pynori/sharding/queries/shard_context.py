@@ -106,7 +106,7 @@ def sole_shard(shard_map: ShardMap, body: bytes) -> Shard | None:
         return None
     try:
         members = _decode_body(body)
-    except (msgspec.DecodeError, UnicodeError, RecursionError):  # The orchestrator words the error.
+    except msgspec.DecodeError, UnicodeError, RecursionError:  # The orchestrator words the error.
         return None
     ids = _ids_in(members.query_parameters.context)
     if not ids or len(members.query) > QUERY_SHORT_TEXT_SIZE_MAX or not _stays_in_shard(members.query):

@@ -120,7 +120,7 @@ class Coordinator:
                 else:
                     decide = self._decide_if(attempt, decision, terms.condition)
                 own_results = await decide
-            except (UnknownOutcome, OutcomeNotKnown):
+            except UnknownOutcome, OutcomeNotKnown:
                 raise
             except PynoriError as error:
                 self._start(self._abort(attempt))

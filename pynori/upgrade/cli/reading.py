@@ -12,15 +12,13 @@ import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from pynori_core.base import EngineError, VersionError, WrongKey
 from pynori_core.storage import UnlockedHandle
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.files.folders import DATA_FILE
-
-Result = TypeVar("Result")
 
 _ATTEMPTS_MAX: Final = 10
 
@@ -44,7 +42,7 @@ def is_in_use(folder: Path) -> bool:
     return False
 
 
-def read_unlocked(folder: Path, read: Callable[[UnlockedHandle], Result], *, scans: bool = False) -> Result:
+def read_unlocked[Result](folder: Path, read: Callable[[UnlockedHandle], Result], *, scans: bool = False) -> Result:
     """Return what `read` makes of an environment, which it opens read-only from the handle, and closes.
 
     Raises KeptChanging, OSError, and the errors of the engine.
@@ -54,7 +52,7 @@ def read_unlocked(folder: Path, read: Callable[[UnlockedHandle], Result], *, sca
         before = _stamp(folder)
         try:
             result = read(UnlockedHandle(folder))
-        except (VersionError, WrongKey):
+        except VersionError, WrongKey:
             raise
         except EngineError:
             # A journal that grows or is recycled while it is read looks damaged.

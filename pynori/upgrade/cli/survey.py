@@ -10,7 +10,6 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 from pynori_core import base
 from pynori_core.documents import DocumentSnapshot, DocumentStore
@@ -43,9 +42,7 @@ from pynori.upgrade.server.advice import advice_for_earlier_release, tasks_that_
 from pynori.upgrade.server.directory_format import FORMAT, FORMAT_FILE, read_format
 from pynori.upgrade.server.folder_names import DatabaseFolders
 from pynori.upgrade.server.steps import DIRECTORY_STEPS, FOLDER_STEPS
-from pynori.upgrade.steps import Step, Subject, Work, pending_steps
-
-Result = TypeVar("Result")
+from pynori.upgrade.steps import Step, Work, pending_steps
 
 
 def survey(path: Path) -> Plan:
@@ -214,7 +211,7 @@ def _survey_shards(plan: Plan, folder: Path) -> None:
     plan.steps += _read(plan, folder, read) or ()
 
 
-def _planned(steps: Iterable[Step[Subject]], subject: Subject, folder: Path) -> list[PlannedStep]:
+def _planned[Subject](steps: Iterable[Step[Subject]], subject: Subject, folder: Path) -> list[PlannedStep]:
     return [PlannedStep(step.name, folder, work) for step, work in pending_steps(steps, subject)]
 
 
@@ -228,7 +225,7 @@ def key_if_encrypted(folder: Path) -> Key | None:
     return key_of(folder) if is_encrypted(folder) else None
 
 
-def _read(
+def _read[Result](
     plan: Plan, folder: Path, read: Callable[[UnlockedHandle, Key | None], Result], *, scans: bool = False
 ) -> Result | None:
     """Return what `read` makes of an environment. If that cannot be read, note why in the plan and return None."""

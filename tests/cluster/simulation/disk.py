@@ -28,11 +28,11 @@ class AppState:
         return RaftSnapshot(self.index, self.term, self.membership, self.digest.to_bytes(8, "big"))
 
     @classmethod
-    def of(cls, snapshot: RaftSnapshot) -> "AppState":
+    def of(cls, snapshot: RaftSnapshot) -> AppState:
         """Return the state that a snapshot holds."""
         return cls(snapshot.index, snapshot.term, int.from_bytes(snapshot.data, "big"), snapshot.membership)
 
-    def after(self, entry: Entry, membership: Membership) -> "AppState":
+    def after(self, entry: Entry, membership: Membership) -> AppState:
         """Return the state with one more command."""
         digest = crc32(entry.data, self.digest ^ entry.term)
         return AppState(entry.index, entry.term, digest, membership)

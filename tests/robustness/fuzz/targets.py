@@ -50,7 +50,6 @@ from pynori.http.routes import ROUTES
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.feeders import make_feeder
 from pynori.server.server import Server
-from tests.core.json_oracle import judge
 from tests.net.scripts import transport
 from tests.robustness.fuzz.images import Image, parse_patches, write_documents
 from tests.rpc.fuzzing import grpc, protobuf
@@ -68,6 +67,8 @@ signal.signal(signal.SIGXFSZ, signal.SIG_IGN)  # as Python does when it is not e
 
 def json_text(data: bytes) -> None:
     """Our reader accepts what Python's does, with equal values; as a stored document it is read or refused."""
+    from tests.core.json_oracle import judge  # Only this target needs orjson.
+
     judge(data)
     try:
         document = Document.from_json(data, document=True)
@@ -137,7 +138,7 @@ def identifier(data: bytes) -> None:
     try:
         Batch().put(text, b"{}")
         Batch().delete(text, text[:64])
-    except (EngineError, ValueError):
+    except EngineError, ValueError:
         return
 
 

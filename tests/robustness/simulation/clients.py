@@ -298,7 +298,7 @@ class Clients:
         self.work.history.append(operation)
         try:
             outcome = await node.server.state.compare_exchange.put(db, key, expected, value.encode())
-        except (RequestTimeout, StorageFailed):
+        except RequestTimeout, StorageFailed:
             self._known.pop((group, key), None)
             raise
         except Unavailable:

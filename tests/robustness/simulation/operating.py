@@ -109,7 +109,7 @@ class Operator:
                 assert isinstance(exchange, Exchange)
                 transport.write(head.encode() + data)
                 response = await exchange.ended
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             pass
         finally:
             if transport is not None:

@@ -157,7 +157,7 @@ class Stories:
                     return await exchange.ended
                 await asyncio.wait([exchange.ended], timeout=self._chance.choice((0.000_5, 0.002, 1.0)))
                 self._world.faults.counts["reset"] += 1
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             pass
         finally:
             if transport is not None:

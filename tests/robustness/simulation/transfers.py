@@ -71,7 +71,7 @@ async def send(world: World, node: Node, method: str, path: str, body: Any = Non
             while not exchange.ended.done() and node.starts == starts:  # a power cut resets no connection
                 await asyncio.wait([exchange.ended], timeout=1.0)
             response = exchange.ended.result() if exchange.ended.done() else None
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         pass
     finally:
         if transport is not None:

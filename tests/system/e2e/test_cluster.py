@@ -30,7 +30,7 @@ def test_leaders_are_killed_under_load(nodes: list[RestartableServer]) -> None: 
             node = nodes[(worker + number) % 3]
             try:
                 outcome = node.ask("PUT", f"/databases/db/cmpxchg?key={key}&index=0", {"Object": number})
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 continue  # an unacknowledged write may or may not survive
             if outcome["Successful"]:
                 confirmed.add(key)

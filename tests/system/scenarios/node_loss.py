@@ -73,7 +73,7 @@ def serves_documents(scenario: Scenario, db: str, id: str) -> bool:
         try:
             scenario.put(node, db, id, {"n": 1})
             return scenario.field(node, db, id, "n") == 1
-        except (Refused, OSError):
+        except Refused, OSError:
             continue
     return False
 

@@ -25,7 +25,7 @@ _FRAMES_WAITING_MAX = 4  # Each has up to a megabyte.
 
 async def stream_backup(
     node: Node, opened: OpenDatabase, key: Key | None, omitted_fields: Collection[str]
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the stream. Its files are encrypted with `key`, and their record lacks `omitted_fields`."""
     if doubt := doubt_about(opened, node.state):
         raise Unavailable(f"a copy from node {node.state.node_tag} may be incomplete, because {doubt}")

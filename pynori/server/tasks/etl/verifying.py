@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -46,7 +46,6 @@ from pynori.verify.tables import TableComparison
 from pynori.verify.verification import Comparison, Verification
 
 Result = TypeVar("Result")
-Watched = TypeVar("Watched", bound=Pipeline)
 
 _COMPARISONS: Final[dict[type, Callable[[Sides], Comparison]]] = {
     SqlTarget: TableComparison,
@@ -173,7 +172,7 @@ def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
     return first.destination == second.destination and may_overlap
 
 
-class _Watching(Generic[Watched]):
+class _Watching[Watched: Pipeline]:
     """Implements `WatchedTask`: gives the verification's thread access to a pipeline on the event loop."""
 
     def __init__(self, verifying: Verifying, pipeline: Watched) -> None:

@@ -19,7 +19,7 @@ def define_class():
     @dataclass
     class Event:
         at: dt.datetime
-        day: "dt.date"
+        day: dt.date
         others: list[dt.datetime | None]
 
     return Event
