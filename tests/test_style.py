@@ -100,7 +100,7 @@ def test_only_the_runtime_imports_time_and_randomness() -> None:
 
 
 def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
-    """These methods of `Path` hide errors in newer Pythons, so `runtime/files/filesystem.py` takes their place."""
+    """These methods of `Path` hide errors, so `runtime/files/filesystem.py` takes their place."""
     package = ROOT / "pynori"
     # These read only a drill's files or the reports of the kernel, or call a query's `exists`.
     exempt = [package / name for name in ("drill", "runtime/system/host.py", "api/querying")]
@@ -108,6 +108,13 @@ def test_a_failing_disk_is_never_taken_for_a_missing_file() -> None:
     paths = [path for path in sources if not any(map(path.is_relative_to, exempt))]
     lenient_call = re.compile(r"\.(exists|is_dir|is_file|is_symlink)\(\)|(?<!filesystem)\.r?glob\(")
     violations = matching_lines(lenient_call, paths)
+    assert not violations, "\n".join(violations)
+
+
+def test_shared_work_logs_no_error_that_is_handled() -> None:
+    """`asyncio.shield` would, so `runtime/scheduling/shielding.py` takes its place."""
+    paths = [path for path in tracked_files(".py") if path.is_relative_to(ROOT / "pynori")]
+    violations = matching_lines(re.compile(r"asyncio\.shield\("), paths)
     assert not violations, "\n".join(violations)
 
 

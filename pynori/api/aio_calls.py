@@ -33,6 +33,7 @@ from pynori.api.watch import Change, Watch
 from pynori.api.write_order import STILL_RUNS, Leftovers, Preparation, WriteOrder, admitted_by, has_precedence
 from pynori.errors import Overloaded
 from pynori.runtime.scheduling.fibers import Fiber
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.threads import Pool, submit_alone
 from pynori.runtime.system.host import has_socket_sets
 
@@ -310,7 +311,7 @@ class AsyncWatch(AsyncIterator[Change[T]]):
         return f"Async{self._begun.result()!r}" if self._begun.done() else "AsyncWatch(starting)"
 
     async def _watch(self) -> Watch[T]:
-        return self._begun.result() if self._begun.done() else await asyncio.shield(asyncio.wrap_future(self._begun))
+        return self._begun.result() if self._begun.done() else await shield(asyncio.wrap_future(self._begun))
 
     @property
     def position(self) -> str:

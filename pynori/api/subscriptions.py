@@ -41,6 +41,7 @@ from pynori.errors import (
     PynoriError,
     SubscriptionInUse,
 )
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.system.rand import SystemRand, guid
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.consumers import consumer_keys
@@ -279,7 +280,7 @@ class AsyncSubscription[T]:
         return "AsyncSubscription()"
 
     async def _subscription(self) -> Subscription[T]:
-        return await asyncio.shield(asyncio.wrap_future(self._begun))
+        return await shield(asyncio.wrap_future(self._begun))
 
     async def __aiter__(self) -> AsyncIterator[AsyncSubscriptionBatch[T]]:
         subscription = await self._subscription()

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from pynori.errors import OperationCanceled
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.threads import stand_back
 
 Check = Callable[[], object]  # called between two steps; it raises to end the work
@@ -39,7 +40,7 @@ async def in_own_thread[T](work: Callable[[Check], T], check: Check = go_on, nic
     running = asyncio.get_running_loop().run_in_executor(executor, work, checked)
     executor.shutdown(wait=False)
     try:
-        return await asyncio.shield(running)
+        return await shield(running)
     except asyncio.CancelledError:
         is_cancelled.set()
         await asyncio.gather(running, return_exceptions=True)

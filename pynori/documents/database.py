@@ -67,6 +67,7 @@ from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, befo
 from pynori.runtime.files.folders import remove_folder
 from pynori.runtime.files.replacement import finish_replacement
 from pynori.runtime.scheduling.query_memory import QueryMemory
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.system.rand import Rand, SystemRand
 from pynori.runtime.system.resources import processors
 from pynori.runtime.threadsafe.cache import LruCache
@@ -229,7 +230,7 @@ class Database:
         if self._closing is None:
             self.admission.begin_closing()
             self._closing = self._loop.create_task(self._close(), name=f"close database {self.name}")
-        await asyncio.shield(self._closing)
+        await shield(self._closing)
 
     async def _close(self) -> None:
         if self._patches is not None:
@@ -308,7 +309,7 @@ class Database:
         self.tombstones.hold("compaction", 0)
         try:
             if self._compression_commit is not None:  # The copy follows the stored rule.
-                await asyncio.shield(self._compression_commit)
+                await shield(self._compression_commit)
             await self.tombstones.wait_for_purge()
             compaction: Compaction = await _in_thread(start_compaction)
         except BaseException:

@@ -51,6 +51,7 @@ from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
 from pynori.letters import to_lower
 from pynori.runtime.reporting import log
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock, wire_time
@@ -531,7 +532,7 @@ class Indexes:
         The work continues if the caller is cancelled. Otherwise the next holder of the lock could run into a thread
         that is still creating files.
         """
-        await asyncio.shield(self._reconcile_in_turn())
+        await shield(self._reconcile_in_turn())
 
     async def _reconcile_in_turn(self) -> None:
         async with self._turn:
@@ -917,7 +918,7 @@ class Indexes:
         """Build an automatic index again if it has failed for good, and return the index that then has its place."""
         if unfit.failure is not None and not (unfit.is_discarded or unfit.is_reopening):
             await self._discard(unfit)
-        await asyncio.shield(self._rebuild_in_turn(unfit.latest))
+        await shield(self._rebuild_in_turn(unfit.latest))
         return unfit.latest
 
     async def _rebuild_in_turn(self, unfit: Index) -> None:

@@ -30,6 +30,7 @@ from pynori.rpc.schema import Message, Method
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.system.rand import SystemRand
 
 DOUBTFUL_ROLES = ("suspect", "failed")
@@ -119,7 +120,7 @@ class Router:
         """Give up a lock or a lease. That goes on if the caller is cancelled, and `close` waits a moment for it."""
         task = _start(work, self._releases)
         task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the caller may be gone
-        return await asyncio.shield(task)
+        return await shield(task)
 
     def idempotency_key(self) -> str:
         """Return a new idempotency key. Any thread may call this."""

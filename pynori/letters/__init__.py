@@ -2,7 +2,7 @@
 
 The methods of `str` follow the interpreter's tables, which grow with each version. Names are stored, hashed and sent to
 other nodes in lower case, so a new pair of letters would hide a record or a unique rule from another Python. Here a
-character that is newer than Unicode 14 has no case, as in the engine and in Python 3.11. `tests/test_style.py` allows
+character that is newer than Unicode 14 has no case, as in the engine. `tests/test_style.py` allows
 `str.lower` only for comparisons with keywords.
 """
 
@@ -17,7 +17,7 @@ _CHARACTERS_CACHED = 8_192
 
 
 def to_lower[AnyStr: (bytes, str)](text: AnyStr) -> AnyStr:
-    """Return `text.lower()` as it is in Python 3.11."""
+    """Return `text.lower()` with the tables of Unicode 14."""
     lowered = text.lower()
     if text.isascii() or not isinstance(text, str):
         return lowered
@@ -28,7 +28,7 @@ def to_lower[AnyStr: (bytes, str)](text: AnyStr) -> AnyStr:
 
 
 def to_upper(text: str) -> str:
-    """Return `text.upper()` as it is in Python 3.11."""
+    """Return `text.upper()` with the tables of Unicode 14."""
     capitals = text.upper()
     if not has_newer_character(text + capitals):
         return capitals

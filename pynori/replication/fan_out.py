@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.sharding.buckets import BUCKET_COUNT, Buckets
 
 
@@ -48,7 +49,7 @@ class FanOut[Link]:
     async def follow(self, shards: Sequence[TargetShard]) -> None:
         """Open and close links, so that there is exactly one to each of these shards."""
         ended = [self._links.pop(shard) for shard in list(self._links) if shard not in shards]
-        await asyncio.shield(asyncio.gather(*map(self._close_link, ended)))
+        await shield(asyncio.gather(*map(self._close_link, ended)))
         for shard in shards:
             if shard not in self._links:
                 self._links[shard] = self._open_link(shard)

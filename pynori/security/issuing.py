@@ -1,4 +1,4 @@
-"""Makes certificates for authorities, servers and clients. They pass OpenSSL's strict checks, as Python 3.13 asks."""
+"""Makes certificates for authorities, servers and clients. They pass OpenSSL's strict checks, as Python asks."""
 
 from __future__ import annotations
 

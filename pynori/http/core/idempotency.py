@@ -18,6 +18,7 @@ from pynori.http.core.response import Answer, Reply, Response, StreamResponse, c
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.limits import IDEMPOTENCY_CACHE_SIZE_BYTES, IDEMPOTENT_RESPONSE_SIZE_BYTES_MAX, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.threadsafe.cache import LruCache
 
 IDEMPOTENCY_KEY = b"pynori-idempotency-key"  # `Idempotency-Key` belongs to the key-value service, and has other rules
@@ -66,7 +67,7 @@ class IdempotentRequests:
         task = asyncio.create_task(self._run_and_keep(request_hash, url, run, stream))
         self._running[request_hash] = task
         try:
-            return await asyncio.shield(task)
+            return await shield(task)
         except asyncio.CancelledError:
             # The connection is lost, but the repetition needs the result. The body is freed when this coroutine ends.
             deadline = asyncio.get_running_loop().call_later(_GRACE_S, task.cancel)

@@ -27,6 +27,7 @@ from pynori.http.core.response import close_chunks as close_chunks
 from pynori.limits import GIL_STEP_SIZE_BYTES, KIB, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries import threads
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.shielding import shield
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
 # Up to these bounds, reading documents on the event loop costs less than starting a thread for them.
@@ -67,7 +68,7 @@ async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
     try:
         ended = False
         while not ended:
-            joined, ended = await asyncio.shield(step)
+            joined, ended = await shield(step)
             if not ended:
                 step = loop.run_in_executor(None, threads.gather, pieces)
             yield joined

@@ -55,6 +55,7 @@ from pynori.limits import (
     LOOP_BODY_SIZE_BYTES_MAX,
 )
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.base.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
@@ -103,7 +104,7 @@ async def outlast(commit: asyncio.Future[Any]) -> None:
     """Wait for the end of a commit, whatever its outcome. A cancellation is passed on only after that."""
     ending = asyncio.gather(commit, return_exceptions=True)
     try:
-        await asyncio.shield(ending)
+        await shield(ending)
     except asyncio.CancelledError:
         await ending
         raise
@@ -377,7 +378,7 @@ class Insert:
     async def confirm(self) -> None:
         """Wait until the batch under way is committed, and update the operation's progress."""
         if self.under_way is not None:
-            results = await asyncio.shield(self.under_way)  # cancelling the future would not stop the commit
+            results = await shield(self.under_way)  # cancelling the future would not stop the commit
             self.under_way = None
             self.under_way_bytes = 0
             self.committed += self.under_way_count

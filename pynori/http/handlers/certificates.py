@@ -15,6 +15,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, field, json_response
 from pynori.http.handlers import tokens
 from pynori.letters import to_lower
+from pynori.runtime.scheduling.shielding import shield
 
 if TYPE_CHECKING:
     from pynori.http.authentication.certificate_registry import Registry
@@ -135,4 +136,4 @@ async def _replace(request: Request, is_dry_run: bool) -> None:
     if is_dry_run:
         await renewal.check_replacement(credential)
     else:
-        await asyncio.shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it
+        await shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it

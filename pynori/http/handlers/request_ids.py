@@ -38,6 +38,7 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.parts.sharding.instance import DatabaseShard
 from pynori.server.parts.strong.mode import Mode
 from pynori.sharding.instance import ShardInstance
@@ -222,7 +223,7 @@ def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[
 
 
 async def _copy_response(writing: asyncio.Future[Any]) -> Response:
-    response: Response = await asyncio.shield(writing)
+    response: Response = await shield(writing)
     return Response(response.status, response.body, response.fields, response.content_type)
 
 

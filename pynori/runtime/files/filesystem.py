@@ -1,8 +1,8 @@
 """Asks what is on a disk, and raises OSError if the disk cannot tell.
 
-In newer Pythons, the methods of `Path` with the same names report any failure as a missing file. One I/O error could
-then make a caller delete journals that it has not copied, or open a database without its rules. These functions behave
-as those methods do in Python 3.11, and `tests/test_style.py` makes the package use them.
+The methods of `Path` with the same names report any failure as a missing file. One I/O error could then make a caller
+delete journals that it has not copied, or open a database without its rules. `tests/test_style.py` makes the package
+use these functions.
 """
 
 from __future__ import annotations

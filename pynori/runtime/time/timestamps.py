@@ -2,8 +2,7 @@
 
 `datetime.fromisoformat` changes between versions in what it makes of unusual text, such as the hour 24 or an offset of
 90 minutes. Clients and nodes must agree on what is a timestamp, since that decides what a condition deletes and when a
-document expires. So the grammar is here, and Python sees only forms on which its versions agree. Python 3.11 accepts
-all of this grammar, with the same values.
+document expires. So the grammar is here, and Python sees only forms on which its versions agree.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ def parse_formatted(text: str, form: str) -> datetime:
 
 
 def expand_format(form: str) -> str:
-    """Return a format of `strptime` with only the directives of Python 3.11. Raises: ValueError for an unknown one."""
+    """Return a format of `strptime` without shorthands such as `%F`. Raises: ValueError for an unknown one."""
     expanded = _DIRECTIVE.sub(lambda match: _SHORTHANDS.get(match[0], match[0]), form)
     for directive in _DIRECTIVE.findall(expanded):
         if directive not in _DIRECTIVES:

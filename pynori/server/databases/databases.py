@@ -47,6 +47,7 @@ from pynori.letters import to_lower
 from pynori.parts.schemas import checked_schemas
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.sharding.shard_names import describe_group
@@ -490,7 +491,7 @@ class Databases(OpenDatabases):
             await asyncio.gather(task, return_exceptions=True)
 
         self._work.start(name, outlast())
-        return await asyncio.shield(task)
+        return await shield(task)
 
     def start_compaction(self, name: str, operation: Operation) -> None:
         """Compact a database in the background. Raises at once when it cannot be compacted."""

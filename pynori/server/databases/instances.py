@@ -33,6 +33,7 @@ from pynori.parts.assembly import has_periodic_work
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES, tasks_of
 from pynori.server.databases.open_database import OpenDatabase
@@ -132,7 +133,7 @@ class Instances:
         for key in map(to_lower, [name] if shard_map is None else [group.name for group in shard_map.groups]):
             is_due = self.is_wanted(key) and self._is_closed(key) and key not in self._databases.unloaded
             if is_due and not strong.is_multi_master(self._state.records.shared(key)):  # Those wait for each other.
-                await asyncio.shield(self._tasks.start(f"record of {key}", self.follow(key)))
+                await shield(self._tasks.start(f"record of {key}", self.follow(key)))
 
     def _apply_transactions(self, transaction_key: str) -> None:
         """Have a database apply a new cluster-wide transaction, whose key in the cluster's state is `transaction_key`.

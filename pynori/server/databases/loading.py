@@ -20,6 +20,7 @@ from typing import Any
 from pynori import limits
 from pynori.errors import Overloaded
 from pynori.letters import to_lower
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.time.clock import Clock
 from pynori.server.databases.instances import Instances
@@ -64,14 +65,14 @@ class Loading:
         if key in self._databases.unloaded:
             if key not in self._loads:
                 self._loads[key] = self._start(self._load(key))
-            await asyncio.shield(self._loads[key])
+            await shield(self._loads[key])
 
     async def make_room(self, name: str, file_count: int) -> None:
         """Free `file_count` file descriptors for a database, by unloading others and closing idle connections.
 
         Raises Overloaded if there are still too few.
         """
-        await asyncio.shield(self._start(self._unload_surplus(file_count)))
+        await shield(self._start(self._unload_surplus(file_count)))
         if self.free_files(file_count):
             await asyncio.sleep(_CLOSING_S)
         open_files.check_room(f"Database '{name}'", file_count)
@@ -102,7 +103,7 @@ class Loading:
 
     async def look(self) -> None:
         """Unload idle and surplus databases, and load those that have been waiting for file descriptors."""
-        await asyncio.shield(self._start(self._unload_surplus(0)))
+        await shield(self._start(self._unload_surplus(0)))
         for key in [key for key, unloaded in self._databases.unloaded.items() if unloaded.lacks_files]:
             if open_files.leave_free(limits.FILES_RESERVED_PERCENT, limits.FILES_PER_ENVIRONMENT):
                 with contextlib.suppress(Overloaded):  # the next look tries again

@@ -58,6 +58,7 @@ from pynori.parts.part import Part
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.upgrade.server.transactions import add_without_precedence
 
@@ -99,7 +100,7 @@ class ClusterTransactions(Part):
         """
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Outcome] = loop.create_future()
-        # The task resolves the future itself. `asyncio.shield` would cost three more callbacks of the event loop.
+        # The task resolves the future itself. `shield` would cost three more callbacks of the event loop.
         # Only the end of the event loop cancels the task, and that cancels the caller too.
         self._runs[outcome] = loop.create_task(self._run(proposal, outcome))
         return await outcome
@@ -225,7 +226,7 @@ class ClusterTransactions(Part):
         except PynoriError as error:
             log.info("tombstones", f"tombstones are kept until the next purge: {error}", db=self._name)
             return 0
-        await asyncio.shield(self.catch_up_at_start())  # a transaction that is cancelled midway would be applied again
+        await shield(self.catch_up_at_start())  # a transaction that is cancelled midway would be applied again
         return 0 if self._failure else etag
 
     def _failed(self, error: PynoriError) -> None:

@@ -44,6 +44,7 @@ from pynori.documents.locks import Holder, Lock
 from pynori.errors import PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.checked_versions import Writes, read_versions
 from pynori.server.parts.cluster_transactions import ClusterTransactions
@@ -120,7 +121,7 @@ class Holds(Part):
     async def _apply_agreed(self) -> int:
         """Apply the transactions that this node knows of, and return the raft index up to which they are applied."""
         index = self._state.raft_index
-        await asyncio.shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
+        await shield(self._transactions.catch_up())  # one that is cancelled midway would be applied again
         return index
 
     async def take(self, id: str, lock: Lock, check: Callable[[], Awaitable[Result]]) -> tuple[int, Result]:
@@ -133,7 +134,7 @@ class Holds(Part):
         try:
             if self._next_settling is None:
                 self._next_settling = asyncio.create_task(self._settle())
-            settled_index = await asyncio.shield(self._next_settling)
+            settled_index = await shield(self._next_settling)
             # A later transaction may be applied by now. Its report would make the cluster refuse an older basis.
             since = max(settled_index, self._transactions.last_applied)
             result = await check()
@@ -197,7 +198,7 @@ class Holds(Part):
         if noted is None or (noted.done() and noted.exception() is not None):
             noted = self._noted = self._write_note(1)
         self._erase_note_later()
-        await asyncio.shield(noted)
+        await shield(noted)
 
     def _write_note(self, value: int) -> asyncio.Future[Any]:
         batch = Batch()

@@ -27,6 +27,7 @@ from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFai
 from pynori.etl.source import is_possible_id
 from pynori.importer.target import DatabaseFacts, Refused, Stored, Write, blames_document
 from pynori.runtime.scheduling.loop_thread import OnLoop
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.time.clock import Clock
 from pynori.server.base.operations import Operation
 
@@ -81,10 +82,10 @@ class Imports:
         self._running[future] = operation
         future.add_done_callback(self._running.pop)
         try:
-            return await asyncio.shield(future)
+            return await shield(future)
         except asyncio.CancelledError:
             operation.killed.set()
-            await asyncio.gather(asyncio.shield(future), return_exceptions=True)
+            await asyncio.gather(shield(future), return_exceptions=True)
             raise
 
     async def close(self) -> None:

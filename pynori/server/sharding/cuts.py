@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, ShardMoved, ShardUnavailable
 from pynori.runtime.net.calls import Items
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.sharding.cuts import HOLD_S_MAX
@@ -43,7 +44,7 @@ async def take_at_cut[Result](
     hold = _Hold(opened, instance, state, orders)
     holding = asyncio.ensure_future(hold.run(take))
     try:
-        return await asyncio.shield(holding)  # a transaction that is cancelled midway would be applied again
+        return await shield(holding)  # a transaction that is cancelled midway would be applied again
     except asyncio.CancelledError:
         hold.abandoned.set_result(None)
         await asyncio.gather(holding, return_exceptions=True)

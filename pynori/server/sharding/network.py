@@ -29,6 +29,7 @@ from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Peer, decode
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.server.sharding.silences import Silences
 from pynori.sharding.shards import Instance
@@ -183,7 +184,7 @@ class ShardNetwork:
         self._begin_dial(node)
         try:
             async with asyncio.timeout(None if self.is_reachable(node) else AWAY_DIAL_S):
-                peer = await asyncio.shield(self._dialling[node])
+                peer = await shield(self._dialling[node])
         except TimeoutError:
             raise NodesNotReachable("it does not respond") from None
         return await peer.call(name, arguments, input)

@@ -21,6 +21,7 @@ from pynori.keyvalue.types import Members
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.scheduling.ticks import sleep_until_tick
 from pynori.runtime.system.rand import Rand
@@ -135,7 +136,7 @@ class StrongService(Service):
             return None
         response: asyncio.Future[Members | PynoriError] = asyncio.get_running_loop().create_future()
         self.host.members(group_number, response.set_result, timeout_ms or limits.STRONG_TIMEOUT_MS)
-        members = await asyncio.shield(response)
+        members = await shield(response)
         return members if isinstance(members, Members) else None
 
     # ---- life

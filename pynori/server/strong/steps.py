@@ -22,6 +22,7 @@ from pynori.documents.kinds import Kind
 from pynori.documents.numbers import POSITION_PREFIX
 from pynori.errors import DatabaseNotRelevant, Unavailable, with_our_errors
 from pynori.runtime.net.calls import Items
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.strong.output_rows import OutputRows, find_rows, read_versions
@@ -73,7 +74,7 @@ class Steps:
             raise Unavailable("it has not finished the previous conversion")
         if self._opened.shard.has_old_batches:
             raise Unavailable("it has a batch over several shards that has not ended")
-        await asyncio.shield(self._opened.transactions.catch_up())
+        await shield(self._opened.transactions.catch_up())
         await self._write(barrier_batch())
         database = self._database
         is_complete = self._opened.holds.has_all_documents

@@ -25,6 +25,7 @@ from pynori.etl.targets.sql import SqlTarget
 from pynori.letters import to_lower
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.scheduling.shielding import shield
 from pynori.server.tasks.etl.connection import TargetConnection
 from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import OWNED, Pipeline, Progress, Site
@@ -74,7 +75,7 @@ async def refuse_other_data(
         connection = TargetConnection(target, site.clock, Job(site.database.id))
         claims = asyncio.ensure_future(connection.claims(entries))
         try:
-            await asyncio.wait_for(asyncio.shield(claims), EARLY_CHECK_S)
+            await asyncio.wait_for(shield(claims), EARLY_CHECK_S)
         except Conflict:
             raise
         except (PynoriError, TimeoutError) as error:

@@ -26,6 +26,7 @@ from pynori.etl.source import Extension, Position
 from pynori.etl.targets.base import Target
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.time.clock import wire_time
 from pynori.server.tasks.etl.batch import Batch
 from pynori.server.tasks.etl.connection import TargetConnection
@@ -101,7 +102,7 @@ class BatchWriter:
 
         if entries:
             self._writing = asyncio.create_task(write())
-            await asyncio.shield(self._writing)
+            await shield(self._writing)
         return refused
 
     @property

@@ -33,6 +33,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
 from pynori.errors import Corrupt, DiskFull, OperationCanceled, with_our_errors
 from pynori.runtime.net.calls import Items
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.system.rand import base64_id
 from pynori.security.keys import Key
 from pynori.server.server import Server
@@ -178,7 +179,7 @@ async def serve_fill(
     filling = _Filling(server, name, group_id)
     running = server.tasks.start(f"restore of {name}", filling.run(rows, pieces, takes_images))
     try:
-        return await asyncio.shield(filling.filled)
+        return await shield(filling.filled)
     except asyncio.CancelledError:
         running.cancel()
         raise
