@@ -2,9 +2,13 @@
 
 import shutil
 import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
+from pynori.cluster.recovery import folder_marks
 from pynori.cluster.recovery.claims import member_mark
 from tests.ports import free_port
 from tests.servers import RestartableServer, stop_all
@@ -263,6 +267,62 @@ def test_a_new_database_takes_over_no_folder_whose_deletion_the_node_has_forgott
     for name in options:
         assert "taken over" not in run_command("database", "create", name, *options[name], "--url", node.url)
         assert read(node, name, "things/1").status == 404
+
+
+def test_files_that_were_being_opened_for_a_deleted_database_are_not_served_for_its_successor(own_cluster, tmp_path):
+    """After a reboot they wait for the other instances, and the node learns of the new database meanwhile."""
+    first, _, node = own_cluster.nodes
+    creation = ("database", "create", "Free", "--consistency", "eventual", "--url", first.url)
+    run_command(*creation)
+    assert write(node, "Free", "things/deleted").status == 201
+    assert stop_all([node]) == [0]
+    image = shutil.copytree(node.directory, tmp_path / "image")
+    node.start()
+    wait_until(lambda: write(node, "Free").status == 201)
+    run_command("database", "delete", "Free", "--yes", "--url", first.url)
+    run_command(*creation)
+    wait_until(lambda: write(node, "Free", "things/new").status == 201)
+    wait_until(lambda: read(first, "Free", "things/new").status == 200)
+    assert stop_all([node]) == [0]
+    with mock.patch.object(folder_marks, "boot_id", return_value="an earlier boot"):
+        for mark in image.rglob(folder_marks.RECORD):
+            folder_marks.write_mark(mark.parent, folder_marks.read_mark(mark.parent).group)
+    node.directory = image
+    node.start()
+    wait_until(lambda: read(node, "Free", "things/new").status == 200)
+    assert [read(member, "Free", "things/deleted").status for member in own_cluster.nodes] == [404] * 3
+
+
+KILLED_BEFORE_SERVING = """
+import os, signal
+from pynori.cli.main import main
+from pynori.server.databases.databases import Databases
+Databases.serve_made = lambda *_: os.kill(os.getpid(), signal.SIGKILL)
+main()
+"""
+
+
+def test_a_restored_shard_that_was_never_served_survives_a_crash_and_a_move(own_cluster, tmp_path):
+    first, _, node = own_cluster.nodes
+    run_command("database", "create", "Sharded", "--shards", "3", "--replication-factor", "1", "--url", first.url)
+    ids = [f"things/{number}" for number in range(30)]
+    assert {write(first, "Sharded", id).status for id in ids} == {201}
+    run_command("backup", f"{first.url}/Sharded", tmp_path / "backup")
+    assert stop_all([node]) == [0]
+    plain_command, node.command = node.command, [sys.executable, "-c", KILLED_BEFORE_SERVING, "serve"]
+    node.start()
+    wait_until(lambda: all(read(first, "Sharded", id).status == 200 for id in ids))
+
+    with ThreadPoolExecutor() as threads:
+        arguments = (tmp_path / "backup", f"{first.url}/Restored", "--replication-factor", "1")
+        restoring = threads.submit(run_command, "restore", *arguments)
+        assert node.process.wait(60) == -signal.SIGKILL
+        node.command, node.directory = plain_command, shutil.copytree(node.directory, tmp_path / "moved")
+        node.start()
+        wait_until(lambda: UNFINISHED in health_of(node))
+        node.ask("POST", "/admin/cluster/resume-voting")
+        restoring.result()
+    wait_until(lambda: all(read(first, "Restored", id).status == 200 for id in ids))
 
 
 def test_a_kept_only_copy_is_taken_over_after_a_move(own_cluster, tmp_path):

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from pynori.cluster.commands import instance_files
 from pynori.cluster.model import sharding, strong
 from pynori.cluster.recovery.local_node import LocalNode
 from pynori.cluster.recovery.only_copies import KEYS, OnlyCopies
@@ -114,11 +115,12 @@ class Doubt:
     def _is_exempt(self, name: str) -> bool:
         """Return whether a database may be open before the node is confirmed.
 
-        One with several voters commits only through its log, which waits for a read barrier by itself.
+        One with several voters commits only through its log, which waits for a read barrier by itself. A new
+        instance waits, since it might take over a folder that is about to be marked as left over.
         """
         tables = self._node.tables
         record = tables["records"].get(to_lower(name))
-        if record is None:
+        if record is None or self._node.node_tag in instance_files.unmade(tables["creating"].get(to_lower(name))):
             return False
         if (voters := strong.voters_of(record, tables["cluster"])) is not None:
             return voters.quorum > 1 and not self._has_sign

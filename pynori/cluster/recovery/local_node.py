@@ -23,6 +23,10 @@ class LocalNode(Protocol):
         """Whether it is passive because it was removed from a cluster."""
 
     @property
+    def node_tag(self) -> str:
+        """Its tag in the cluster."""
+
+    @property
     def topology_id(self) -> str:
         """The id of the node's cluster, or "" if it is in none."""
 

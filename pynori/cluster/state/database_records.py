@@ -107,6 +107,10 @@ class DatabaseRecords:
         """Return the id of a database's group, which tells it from an earlier or later database of the same name."""
         return records.group_id(self._replica.record(name))
 
+    def has_group(self, name: str, group: str) -> bool:
+        """Return whether a name still belongs to the database of this group."""
+        return self.has(name) and self.group_id(name) == group
+
     def voters(self, name: str) -> strong.Voters | None:
         """Return the voters of a strong database, or None if no strong database has this name."""
         tables = self._replica.tables

@@ -27,7 +27,7 @@ from pynori.cluster.commands.sharding import refuse_retired
 from pynori.cluster.model import database_topology, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
-from pynori.cluster.model.records import Record, check_name, instances
+from pynori.cluster.model.records import Record, check_name, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import (
@@ -221,13 +221,14 @@ class Databases(OpenDatabases):
             earlier = await self.close(name)  # of this name, whose deletion this node has not followed yet
             await self._instances.finish_deletion(name, earlier)
             had_files = self.files.exist(name)
-            if self._instances.is_wanted(name):
-                await self.serve(name, await self.files.open(name, may_make=True))
+            if self._instances.is_wanted(name) and self._state.records.has_group(name, group_id(record)):
+                await self.serve(name, group_id(record), await self.files.open(name, may_make=True))
                 self._instances.note_creation(name)
         except BaseException as error:
             # A record must not stay without files. Files that were kept before stay, whatever is wrong with them.
             others = [tag for tag in instances(record) if tag != self._state.node_tag]
-            await self._state.records.delete(name, not had_files, spared=others, keeps_permissions=True)
+            if self._state.records.has_group(name, group_id(record)):
+                await self._state.records.delete(name, not had_files, spared=others, keeps_permissions=True)
             if isinstance(error, EngineError):
                 raise from_engine(error) from error
             raise
@@ -528,9 +529,9 @@ class Databases(OpenDatabases):
             await self._instances.finish_deletion(name)
             yield
 
-    async def serve_made(self, name: str, database: Database) -> None:
+    async def serve_made(self, name: str, group: str, database: Database) -> None:
         """Serve a shard that a restore has made, and tell the cluster."""
-        await self.serve(name, database)
+        await self.serve(name, group, database)
         self._instances.note_creation(name)
 
     def refuse_kept_files(self, name: str) -> None:

@@ -37,7 +37,7 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
-from pynori.server.databases.folder_owners import is_owner
+from pynori.server.databases.folder_owners import is_owner, set_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
@@ -146,7 +146,7 @@ class DatabaseFiles:
             if self.is_left_over(name):
                 for mark in (_LEFT_OVER, _UNSENT):
                     (path / mark).unlink(missing_ok=True)
-            return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
+            return await self.copies.check(await self._open(name, path), group, self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:
             if was_forgotten and not self.copies.is_strong(name):
@@ -168,7 +168,9 @@ class DatabaseFiles:
             )
         return await Database.open(path, name, self._options_now(name), clock=self._clock)
 
-    async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:
+    async def make(
+        self, name: str, group: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None
+    ) -> Database:
         """Make the files of a database that is being restored, with the content that `fill` gives them."""
         if (path := self.path(name)) is not None:
             # The engine builds its files inside the folder if that exists. Deleting the folder then removes all that a
@@ -176,7 +178,15 @@ class DatabaseFiles:
             path.mkdir(0o700)
             await asyncio.to_thread(sync_directory, path.parent)
         options = self._options_now(name)
-        return await Database.create(path, name, options, clock=self._clock, rand=self._rand, fill=fill)
+        database = await Database.create(path, name, options, clock=self._clock, rand=self._rand, fill=fill)
+        try:
+            if path is not None:  # A shard is served only when all are filled, and until then counts as unmade.
+                await asyncio.to_thread(set_owner, path, group)
+                await asyncio.to_thread(sync_directory, path)
+        except BaseException:
+            await database.close()
+            raise
+        return database
 
     def _options_now(self, name: str) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""

@@ -23,7 +23,7 @@ async def open_instance(files: DatabaseFiles, record: Record, may_make: bool) ->
         return database
     if shortfall is Shortfall.LACKS_COMMITS:
         files.copies.set_back_to[group_id(record)] = database.last_etag
-        database = await files.copies.check(database, files.index_path(name), is_new=False)
+        database = await files.copies.check(database, group_id(record), files.index_path(name), is_new=False)
     elif database.last_etag:
         await database.close()
         await files.remove_indexes(name)

@@ -177,16 +177,16 @@ class OldCopies:
 
     # ------------------------------------------------------------ the check
 
-    async def check(self, database: Database, indexes: Path | None, is_new: bool) -> Database:
+    async def check(self, database: Database, group: str, indexes: Path | None, is_new: bool) -> Database:
         """Return the instance that may be served: the one that has just been opened, or its copy with a new id.
 
-        If the check fails, the database is closed. `indexes` is its folder of indexes, and `is_new` is as above.
+        If the check fails, the database is closed. `group` is the one for which it was opened, `indexes` is its folder
+        of indexes, and `is_new` is as above.
         """
         path = database.directory
-        if path is None or not self._state.records.has(database.name):
+        if path is None or not self._state.records.has_group(database.name, group):
             return database
         record = self._state.records.shared(database.name)
-        group = group_id(record)
         database.tombstones.hold(_TOMBSTONE_HOLDER, 0)
         self.checking.add(group)
         try:

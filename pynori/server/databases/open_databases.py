@@ -208,27 +208,30 @@ class OpenDatabases:
             return
         name = record["DatabaseName"]
         try:
-            await self.serve(name, await open_instance(self.files, record, may_make))
+            await self.serve(name, group_id(record), await open_instance(self.files, record, may_make))
         except OutdatedRecord as reason:  # It is opened when that record arrives.
             log.warn("databases", f"database {name} waits for the cluster's state: {reason}", db=name)
         except Exception as error:  # whatever it is, the other databases and the server go on
             self.unloaded.pop(to_lower(name), None)
-            if self._state.records.has(name) and not self.is_closing:
+            if self._state.records.has_group(name, group_id(record)) and not self.is_closing:
                 self._failures[to_lower(name)] = failure = _load_failure(record, error)
                 log.error("databases", f"database {name} cannot be opened: {failure}", db=name)
 
-    async def serve(self, name: str, database: Database) -> None:
+    async def serve(self, name: str, group: str, database: Database) -> None:
         """Open the parts of a database whose files are open, and let requests find it."""
-        await self.admit(await self.assemble(name, database))
+        await self.admit(await self.assemble(name, group, database))
 
-    async def assemble(self, name: str, database: Database) -> OpenDatabase:
-        """Create and open the parts of a database. Requests cannot find it yet, and its tasks do not run."""
-        record = self._state.records.get(name)
+    async def assemble(self, name: str, group: str, database: Database) -> OpenDatabase:
+        """Create and open the parts of a database. Requests cannot find it yet, and its tasks do not run.
+
+        `group` is the one for which the files were opened. Raises DatabaseDoesNotExist if it has been deleted since.
+        """
         try:
-            if record is None:
-                raise DatabaseDoesNotExist(name)
             if database.directory is not None:
-                await asyncio.to_thread(set_owner, database.directory, group_id(record))
+                await asyncio.to_thread(set_owner, database.directory, group)
+            record = self._state.records.get(name)
+            if record is None or group_id(record) != group:
+                raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
                 tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self._shard_host,

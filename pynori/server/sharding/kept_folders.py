@@ -39,7 +39,7 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
     if missing and len(missing) < len(shards):
         raise OperationFailed(
             f"a deleted database '{name}' has left the folders of its shards, but not {', '.join(missing)}. "
-            "Put those back, or move the others away."
+            "Put those back, and delete any file `left-over` in them. Or move the others away."
         )
     if missing or not shards:
         return []

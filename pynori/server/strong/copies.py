@@ -202,7 +202,7 @@ class StrongCopies(Service):
                     return
                 if copy.directory is None:
                     await databases.unload(opened)
-                    await databases.serve(opened.name, copy)
+                    await databases.serve(opened.name, opened.group_id, copy)
                 else:
                     await copy.close()
                     await self._switch_files(opened, sequence, copy.directory)

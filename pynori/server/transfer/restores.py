@@ -143,13 +143,13 @@ class Restore:
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
             await self._restore_cluster_data(restoration)
-            database = await self._databases.files.make(self._name, partial(self._fill, restoration))
+            database = await self._databases.files.make(self._name, self._group, partial(self._fill, restoration))
             try:
                 await self._finish(restoration.record, restoration.summary.database, restoration.origin)
             except BaseException:
                 await database.close()
                 raise
-            await self._databases.serve(self._name, database)
+            await self._databases.serve(self._name, self._group, database)
         return restoration.result()
 
     async def _rebuild_shards(self, manifest: Restoration) -> dict[str, Any]:
@@ -183,7 +183,9 @@ class Restore:
         imports = await in_own_thread(partial(verified_imports, self._order, files), self._check)
         async with databases.restoring(self._name, self._operation):
             await self._reserve(self._order.key)
-            opened = await databases.assemble(self._name, await databases.files.make(self._name))
+            opened = await databases.assemble(
+                self._name, self._group, await databases.files.make(self._name, self._group)
+            )
             try:
                 for path, options in imports.items():
                     self._check()

@@ -197,8 +197,7 @@ class _Filling:
 
     @property
     def _is_deleted(self) -> bool:
-        state_records = self._server.state.records
-        return not state_records.has(self._name) or state_records.group_id(self._name) != self._group_id
+        return not self._server.state.records.has_group(self._name, self._group_id)
 
     def _check(self) -> None:
         watch = self._server.disk_watch
@@ -213,8 +212,8 @@ class _Filling:
             async with databases.making(self._name):
                 self._check()
                 await databases.files.remove_indexes(self._name)
-                database = await databases.files.make(self._name, partial(self._fill, rows, pieces, takes_images))
-                await self._serve_at_end(database)
+                fill = partial(self._fill, rows, pieces, takes_images)
+                await self._serve_at_end(await databases.files.make(self._name, self._group_id, fill))
         except Exception as error:
             if self.filled.done():
                 raise
@@ -250,7 +249,7 @@ class _Filling:
         if self._is_deleted:
             await database.close()
         else:
-            await self._server.databases.serve_made(self._name, database)
+            await self._server.databases.serve_made(self._name, self._group_id, database)
 
 
 async def _erase_batches(database: Database) -> None:
