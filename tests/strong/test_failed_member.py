@@ -38,7 +38,9 @@ def test_a_refusal_does_not_make_the_python_client_store_an_empty_attachment(clu
     outcomes = {}
     with closing(ravendb.DocumentStore(db.url, db.name)) as store, fault(cluster.nodes[2], "cut-off"):
         store.initialize()
-        for name in "abcdef":  # The client asks the nodes in turn.
+        assert store.maintenance.send(GetStatisticsOperation())
+        for name, node in zip("abcdef", cluster.nodes * 2, strict=True):
+            store.get_request_executor().topology_nodes[0].url = node.url  # The client prefers this one.
             try:
                 save_photo(store, name)
                 outcomes[name] = len(PHOTO)
@@ -59,13 +61,18 @@ def test_a_node_that_is_down_does_not_make_the_python_client_store_an_empty_atta
         wait_until(lambda: len(db.server.ask("GET", "/topology", name=db.name)["Nodes"]) == 3)
         store.initialize()
         assert store.maintenance.send(GetStatisticsOperation())
+        store.get_request_executor().topology_nodes[0].url = dead_url  # The client prefers this one.
         with pytest.raises(RavenException, match="has arrived empty"):
-            for name in "abcdef":  # The client asks the nodes in turn.
-                for node in store.get_request_executor().topology_nodes[:-1]:
-                    node.url = dead_url
-                save_photo(store, name)
+            save_photo(store, "photo")
         stored = db.load("things/1")["@metadata"].get("@attachments", [])
         assert {attachment["Size"] for attachment in stored} <= {len(PHOTO)}
+
+
+@pytest.mark.parametrize(("version", "status"), [("7.2.10", 400), ("7.2.7.72051", 201)], ids=["node", "dotnet"])
+def test_of_the_clients_without_an_agent_only_dotnet_may_store_an_empty_attachment(db, version, status):
+    db.save(put("things/1", {}))
+    headers = {"Raven-Client-Version": version}
+    assert db.send("PUT", "/attachments", b"", headers, id="things/1", name="empty").status == status
 
 
 @pytest.mark.parametrize("shard_count", [0, 3])

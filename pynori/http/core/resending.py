@@ -4,8 +4,8 @@ Some statuses tell RavenDB's clients to send the same request to the next node. 
 rewind a file or a stream before that. The next node would get an empty attachment, or the rest of a bulk insert, and
 acknowledge it. Such a request therefore fails with a status that the client raises.
 
-The Python client also goes on to the next node when one is down, and has read its streams by then. Only the next node
-sees anything of that, so it refuses the empty attachments of this client.
+They also go on to the next node when one is down, and have read their streams by then. Only the next node sees
+anything of that, so it refuses their empty attachments.
 """
 
 from __future__ import annotations
@@ -15,24 +15,22 @@ from typing import Final
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
+from pynori.http.core import official_clients
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import Response
 
-PYTHON_AGENT: Final = b"python-"
 EMPTY_CONTENT_TYPE: Final = "application/x-empty"
-_AGENTS_THAT_READ_ONCE: Final = (PYTHON_AGENT, b"node", b"undici")
 _RESENT_STATUSES: Final = frozenset({408, 410, 425, 502, 503, 504})
 
 
-def is_from_official_client(request: Request, *agents: bytes) -> bool:
-    """Return whether a request comes from one of RavenDB's clients whose `User-Agent` begins with one of `agents`."""
-    return b"raven-client-version" in request.fields and request.fields.get(b"user-agent", b"").startswith(agents)
+def _reads_streams_once(request: Request) -> bool:
+    return official_clients.is_official(request.fields) and not official_clients.is_dotnet_or_java(request.fields)
 
 
 def _would_lose_body(request: Request, status: int) -> bool:
     if status not in _RESENT_STATUSES or request.route.body is not Body.STREAM:
         return False
-    return is_from_official_client(request, *_AGENTS_THAT_READ_ONCE)
+    return _reads_streams_once(request)
 
 
 def prevent_resending(request: Request, response: Response) -> Response:
@@ -49,7 +47,7 @@ def refusal_of_head(request: Request, error: PynoriError) -> PynoriError:
 
 def refuse_drained_stream(request: Request, name: str, content_type: str | None, size_bytes: int) -> None:
     """Raise InvalidArgument for an attachment whose content may have been lost on the way to another node."""
-    if size_bytes or content_type == EMPTY_CONTENT_TYPE or not is_from_official_client(request, PYTHON_AGENT):
+    if size_bytes or content_type == EMPTY_CONTENT_TYPE or not _reads_streams_once(request):
         return
     record = request.server.state.records.shared(request.database_name)
     if is_shard(record) or len(instances(record)) > 1:

@@ -30,10 +30,11 @@ from pynori.documents.contents import Content, Contents, read_content
 from pynori.documents.database import Database
 from pynori.documents.uploads import Uploads, check_size
 from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, from_engine, with_our_errors
+from pynori.http.core import official_clients
 from pynori.http.core.conditions import expected_version, needs_version
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
-from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client, refuse_drained_stream
+from pynori.http.core.resending import refuse_drained_stream
 from pynori.http.core.response import (
     Answer,
     Deferred,
@@ -121,7 +122,7 @@ def _is_form_of_python_client(request: Request) -> bool:
     That client names the attachment's own type only in the query, and sends a stream without this header field.
     """
     is_form = request.fields.get(b"content-type", b"").startswith(b"multipart/form-data;")
-    return is_form and is_from_official_client(request, PYTHON_AGENT)
+    return is_form and official_clients.is_python(request.fields)
 
 
 async def _upload_only_part(parts: Parts, uploads: Uploads) -> None:

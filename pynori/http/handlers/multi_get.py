@@ -14,6 +14,7 @@ import msgspec
 from pynori_core.http import result_member
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
+from pynori.http.core import official_clients
 from pynori.http.core.barriers import READ_CONSISTENCY
 from pynori.http.core.body_values import check_values
 from pynori.http.core.intake import read_values
@@ -33,7 +34,6 @@ from pynori.limits import (
 
 # The body for a missing document. The Node.js client parses the result of a lazy load whatever its status is.
 MISSING = b'{"Results":[null],"Includes":{}}'
-JAVA_AGENT = b"apache-httpclient/"
 OPENING = b'{"Results":['
 NO_REQUESTS = "the body must have 'Requests', a list of objects"
 NULL = msgspec.Raw(b"null")
@@ -231,18 +231,10 @@ def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]
     """Return the headers of an inner request with lower-case names, without a cached 404 that the client cannot use."""
     lowered = {to_lower(name).encode(): str(value).encode() for name, value in fields.items() if value is not None}
     is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in lowered.get(b"if-none-match", b"")
-    if is_known_as_missing and not accepts_304_for_missing(outer.fields):
+    # Other clients parse the cached body for a 304, and would have none.
+    if is_known_as_missing and not official_clients.is_dotnet_or_java(outer.fields):
         del lowered[b"if-none-match"]
     return lowered
-
-
-def accepts_304_for_missing(fields: dict[bytes, bytes]) -> bool:
-    """Return whether the client is that of Java or .NET. Others parse the cached body for a 304, and would have none.
-
-    .NET sends neither of the two fields. The Python and Node clients send Accept, also if a proxy removes their agent.
-    """
-    is_dotnet = b"user-agent" not in fields and b"accept" not in fields
-    return is_dotnet or fields.get(b"user-agent", b"").lower().startswith(JAVA_AGENT)
 
 
 def fields_json(fields: bytes) -> bytes:

@@ -32,6 +32,7 @@ from pynori.errors import (
     OperationCanceled,
     RequestTimeout,
 )
+from pynori.http.core import official_clients
 from pynori.http.core.barriers import needs_cut
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
@@ -523,7 +524,7 @@ def stream_pieces(
 ) -> Iterator[bytes]:
     """Return the pieces of a stream. If one that was checked fails after all, the connection is cut."""
     pieces = response.lines() if form == "jsonl" else response.object_pieces()
-    if form == "jsonl" and is_from_node(request):
+    if form == "jsonl" and official_clients.is_node(request.fields):
         return with_failure_for_node(pieces, request.url)
     if may_fail_late(planned) and not is_checked:  # A download would take the error for its last line.
         return with_error_at_end(pieces, ERROR_ENDINGS[form], request.url)
@@ -536,11 +537,6 @@ def stream_format(request: Request) -> str:
     if form not in ("json", "jsonl", "csv"):
         raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
     return form
-
-
-def is_from_node(request: Request) -> bool:
-    """Return whether the client is that for Node.js."""
-    return request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici"))
 
 
 def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Iterator[bytes]:

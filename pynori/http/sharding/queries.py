@@ -13,8 +13,8 @@ import msgspec
 
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.errors import IndexIsStale, RequestTimeout
+from pynori.http.core import official_clients
 from pynori.http.core.request import Request
-from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client
 from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
 from pynori.http.handlers import queries
 from pynori.http.handlers.columnar import offers_columns
@@ -74,7 +74,7 @@ async def run_query(orchestrator: Orchestrator, **changes: Any) -> Answer:
     except IndexIsStale:
         if query_request.wait_ms is None or b"raven-client-version" not in request.fields:
             raise
-        if is_from_official_client(request, PYTHON_AGENT):  # It would return empty facets and suggestions.
+        if official_clients.is_python(request.fields):  # It would return empty facets and suggestions.
             raise
         # The other clients raise their own timeout for this. An error would reach the program as another class.
         facts = Facts(parsed(query_request).source.name, request.server.node_tag, 0, is_stale=True)
@@ -112,7 +112,7 @@ async def stream(orchestrator: Orchestrator) -> Answer:
         may_fail_late = False  # if it fails after all, the connection is cut
     query = await open_query(orchestrator, query_request)
     pieces = (responses.stream_lines if form == "jsonl" else responses.stream_object)(query, request.server.clock)
-    if form == "jsonl" and queries.is_from_node(request):
+    if form == "jsonl" and official_clients.is_node(request.fields):
         pieces = responses.with_failure_for_node(pieces, request)
     elif may_fail_late:
         pieces = responses.with_error_at_end(pieces, queries.ERROR_ENDINGS[form], request)

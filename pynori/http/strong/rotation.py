@@ -1,4 +1,4 @@
-"""Gives RavenDB's Python client the indexes and operations of one node, although it asks all nodes in turn.
+"""Gives RavenDB's Python client the indexes and operations of one node, although version 7.2.7 asks all nodes in turn.
 
 Each instance has indexes and operations of its own. That client would wait for an index on one node and query it on the
 next, or ask for the state of an operation where it does not run. So the first member serves such requests.
@@ -16,10 +16,10 @@ from functools import partial
 from typing import Final
 
 from pynori.errors import PynoriError
+from pynori.http.core import official_clients
 from pynori.http.core.access import Permission
 from pynori.http.core.barriers import accepts_stale
 from pynori.http.core.request import Handler, Request, StrongRule
-from pynori.http.core.resending import PYTHON_AGENT, is_from_official_client
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
 from pynori.http.strong.forwarding import at_node
@@ -41,7 +41,7 @@ _CONNECT_S: Final = 1.0  # after which the request is served where it has arrive
 
 def serve(rule: StrongRule, request: Request, instance: StrongInstance, run: Handler) -> Reply:
     """Apply a rule, and do so on the first member if the request comes from that client."""
-    is_rotating = is_from_official_client(request, PYTHON_AGENT)
+    is_rotating = official_clients.is_python(request.fields)
     if not is_rotating or type(request) is not Request or accepts_stale(request) or _names_own_operation(request):
         return rule(request, instance, run)
     if request.route.path.endswith("/bulk_docs") and WAIT_FOR_INDEXES not in request.query:

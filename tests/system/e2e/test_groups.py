@@ -67,8 +67,12 @@ def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
         with store.open_session() as session:
             session.store({"name": "ada"}, "users/1")
             session.save_changes()
-        second.process.send_signal(signal.SIGSTOP)
-        wait_until(lambda: group(first, "Spade") == "AC//B", 20, ignore=(OSError,))
+    second.process.send_signal(signal.SIGSTOP)
+    wait_until(lambda: group(third, "Spade") == group(first, "Spade") == "AC//B", 20, ignore=(OSError,))
+    with DocumentStore(
+        third.url, "Spade"
+    ) as store:  # The first would wait for its preferred node without a time limit.
+        store.initialize()
         with store.open_session() as session:
             session.store({"name": "bob"}, "users/2")
             session.save_changes()

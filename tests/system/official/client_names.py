@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PARAMETERS = "query string"  # takes the place of a class for the parameters of all requests
-_PARAMETER = re.compile(r"[?&]([A-Za-z][\w-]*)=")
+_PARAMETER = re.compile(r"(?:[?&]|(?=raft-request-id))([A-Za-z][\w-]*)=")  # That one is appended by a function.
 _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 _DECLARATION = re.compile(
     r"^export (?:declare |abstract )*(?:interface|class) (\w+)(?:<[^{]*?>)?(?: extends (\w+))?[^{]*\{$(.*?)^\}",

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-CLIENT = "ravendb@7.2"
+CLIENT = "ravendb@7.2.10"
 FOLDER = Path(__file__).parent  # has the scripts node_*.cjs
 INSTALL_SECONDS_MAX = 300
 
@@ -23,7 +23,7 @@ needs_node = pytest.mark.skipif(os.environ.get("PYNORI_SKIP_NODE") == "1", reaso
 def node_modules(request: pytest.FixtureRequest) -> Path:
     """Return the node_modules folder that holds the client."""
     if shutil.which("node") is None:
-        pytest.fail("node is not installed (Debian: apt-get install nodejs npm); PYNORI_SKIP_NODE=1 skips these tests")
+        pytest.fail("Node.js is not installed; PYNORI_SKIP_NODE=1 skips these tests")
     configured_folder = os.environ.get("PYNORI_NODE_MODULES")
     if not configured_folder:
         return install_client(request.config.cache.mkdir("node-client"))
