@@ -116,7 +116,7 @@ def create(
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor, listKept="true")
         created = client.call("PUT", path, {**record, "Encrypted": key is not None})
-        members = created["Topology"]["Members"]
+        members = created["Topology"]["Members"] + created["Topology"]["Promotables"]
         say(f"{name} is on {names_of(members)}")
         if holders := created.get("KeptFilesOn"):
             say(f"it has taken over the files on node {names_of(holders)}, with their documents")
@@ -132,7 +132,7 @@ def create(
 @click.option(
     "--keep-files",
     is_flag=True,
-    help="Keep the files. A new database with the same spelling and nodes gets their documents, but no indexes.",
+    help="Keep the files. A new database with the same spelling gets their documents, but no indexes.",
 )
 @YES
 @DRY_RUN

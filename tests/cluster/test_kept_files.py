@@ -7,7 +7,6 @@ import shutil
 import pytest
 
 from pynori.cluster.model import strong
-from pynori.cluster.model.hand_over import Terms
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.cluster.test_checked_transactions import GOLDEN
@@ -123,7 +122,6 @@ def test_none_of_several_holders_is_a_founder(tmp_path):
     async def steps(cluster):
         a, _, _ = await cluster.of(3)
         await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
-        await a.server.databases.remove_instances("db", ["B"], Terms(keeps_files=True))
         await a.server.databases.delete(["db"], hard=False)
         assert a.state.files.kept_on("db").keys() == {"A", "B"}
         assert await create(a, "ABC") == ""

@@ -189,7 +189,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
-    keeps_permissions and notes_kept_files, which may be missing.
+    keeps_permissions, notes_kept_files and outdates_kept_files, which may be missing.
     """
     record = view.get("records", to_lower(fields["name"]))
     if record is None:
@@ -201,6 +201,8 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     held_names.hold(view, record, nodes, index)
     if len(nodes) == len(all_nodes):
         forget_database(view, record, fields.get("keeps_permissions", False))
+        if fields.get("outdates_kept_files"):
+            kept_files.outdate(view, record, keeps_files=bool(fields.get("notes_kept_files")))
     else:
         changed = Topology.of_record(record)
         for tag in nodes:

@@ -4,6 +4,7 @@ A new database of that name takes over those files, so its other instances have 
 cluster know that even while the nodes with the files are down.
 
 A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database.
+The index is negated once the files are *outdated*: a database of that name has gone on without them, and has ended.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 
 PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-sensitive, in the table `cluster`
+EPOCH_PREFIX: Final = "kept_epoch/"  # likewise, for the epoch of a database that was strong at its deletion
 
 
 def note(view: View, record: Record, nodes: Collection[str], index: int) -> None:
@@ -25,6 +27,20 @@ def note(view: View, record: Record, nodes: Collection[str], index: int) -> None
         return
     name = record["DatabaseName"]
     view.put("cluster", PREFIX + name, _deletions(view, name) | dict.fromkeys(nodes, index))
+
+
+def outdate(view: View, record: Record, keeps_files: bool) -> None:
+    """Mark all files that were kept so far as outdated, because a later database of that name is being deleted.
+
+    If that one keeps files and is strong, note its epoch, by which they can be compared.
+    """
+    name = sharding.plain_name(record["DatabaseName"])
+    if keeps_files and not sharding.is_shard(record) and (sequence := strong.sequence_of(record)):
+        view.put("cluster", EPOCH_PREFIX + name, sequence.epoch)
+    elif view.get("cluster", EPOCH_PREFIX + name) is not None:
+        view.delete("cluster", EPOCH_PREFIX + name)
+    if deletions := _deletions(view, name):
+        view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
 
 
 def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:
@@ -72,6 +88,8 @@ def forget(view: View, name: str, nodes: Collection[str]) -> None:
     remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
     if not remaining:
         view.delete("cluster", PREFIX + name)
+        if view.get("cluster", EPOCH_PREFIX + name) is not None:
+            view.delete("cluster", EPOCH_PREFIX + name)
     elif remaining != deletions:
         view.put("cluster", PREFIX + name, remaining)
 

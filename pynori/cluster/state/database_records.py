@@ -242,6 +242,8 @@ class DatabaseRecords:
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         if keeps_permissions:
             fields["keeps_permissions"] = True
+        else:
+            fields["outdates_kept_files"] = True
         # This node spares itself only if it runs in memory, and then it has no files to keep.
         keeps_files = not hard or any(tag != self._replica.node_tag for tag in fields["spared"])
         if keeps_files:

@@ -68,6 +68,15 @@ class InstanceFiles:
         """Return the nodes on which a deletion has kept files of an unsharded database, each with its raft index."""
         return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
 
+    def outdated_on(self, name: str) -> set[str]:
+        """Return those nodes of `kept_on` whose files a later database of that name has gone on without."""
+        return {tag for tag, index in self.kept_on(name).items() if index < 0}
+
+    def kept_epoch(self, name: str) -> int | None:
+        """Return the epoch of the database that has kept the files, or None unless it was strong."""
+        epoch: int | None = self._replica.tables["cluster"].get(kept_files.EPOCH_PREFIX + name)
+        return epoch
+
     async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
         """Tell the cluster that the files of these entries of `kept_on` are gone."""
         await self._replica.driver.propose("database.forget_files", {"name": name, "deletions": deletions})

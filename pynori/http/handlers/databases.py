@@ -39,6 +39,7 @@ from pynori.runtime.time.clock import wire_time
 from pynori.server import health
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.base.conditions import ONLINE, Condition
+from pynori.server.databases.databases import CreatedDatabase
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,
     checked_settings,
@@ -48,6 +49,7 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_operators_settings_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
+from pynori.server.sharding import take_over
 from pynori.server.sharding.changes import asks_for_shards, with_default_shards, with_shards
 from pynori.server.sharding.kept_folders import find_holders, kept_shards, refuse_unsharded_folder
 from pynori.server.sharding.status import shown_record, summary
@@ -183,8 +185,6 @@ async def create(request: Request) -> Response:
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request, record)
     record = with_default_shards(record, request.server.settings.default_shard_count)
-    holders: list[str] = []
-    lists_kept = request.flag("listkept")
     with_files: set[str] = set()
     has_kept_shards = False
     if not records.has(name):
@@ -195,29 +195,19 @@ async def create(request: Request) -> Response:
             with_files = {tag for shard in earlier_shards for tag in shard["Members"]}
         elif asks_for_shards(record):
             await refuse_unsharded_folder(state, network, name)
-        else:
-            copy_count = max(len(Topology.of_record(record).members), copies)
-            is_strong = _is_strong(request, record, copy_count)  # A log must not begin beside kept files.
-            if is_strong or copy_count > 1:
-                holders = await find_holders(state, network, name, is_patient=is_strong)
-                with_files = set(holders)
-            elif lists_kept:
-                with_files = set(await find_holders(state, network, name))
-            with_files = with_files.union(state.files.kept_on(name)).difference(state.files.deletions(name))
         if request.flag("empty"):
             await _refuse_kept_files(request, name, has_kept_shards)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
     else:
-        created = await request.server.databases.create(record, copies, holders)
-        with_files.intersection_update(created.topology.instances)
+        created, with_files = await _create_unsharded(request, record, copies)
     return json_response(
         {
             "RaftCommandIndex": created.raft_index,
             "Name": created.name,
             "Topology": created.topology.for_clients(),
             "NodesAddedTo": addresses(request, created.topology.instances),
-            **({"KeptFilesOn": sorted(with_files)} if lists_kept else {}),
+            **({"KeptFilesOn": sorted(with_files)} if request.flag("listkept") else {}),
         },
         status=201,
     )
@@ -241,10 +231,29 @@ async def _refuse_kept_files(request: Request, name: str, has_kept_shards: bool)
     )
 
 
-def _is_strong(request: Request, record: Record, copy_count: int) -> bool:
-    """Return whether a new database is to be strong."""
+async def _create_unsharded(request: Request, record: Record, copies: int) -> tuple[CreatedDatabase, set[str]]:
+    """Create a database, and return it with the nodes whose kept files it has taken over."""
+    databases, state, network = request.server.databases, request.server.state, request.server.sharding.network
+    name = record["DatabaseName"]
+    await databases.checked(record)
+    await state.held_names.wait_for_creation(name)  # Now the state has all notes, and the kept files are closed.
+    if state.records.has(name):
+        return await databases.create(record, copies), set()  # which refuses
     chosen = strong.with_default_setting(typed(record, Settings=OBJECT), request.server.settings.consistency)
-    return strong.is_wanted_with(chosen, copy_count)
+    merges = strong.setting_of(chosen) == strong.EVENTUAL
+    copy_count = max(len(Topology.of_record(record).members), copies)
+    holders: list[str] = []
+    if copy_count > 1 or state.files.kept_on(name) or request.flag("listkept"):
+        is_patient = not merges and (copy_count > 1 or bool(state.files.kept_on(name)))
+        holders = await find_holders(state, network, name, is_patient)
+    take_over.refuse_outdated(state, record, copy_count)
+    if merges:
+        with_files = {*holders, *state.files.kept_on(name)}.difference(state.files.deletions(name))
+        created = await databases.create(record, copies, holders)
+        return created, with_files.intersection(created.topology.instances)
+    if source := await take_over.choose_source(state, network, record, copy_count, holders):
+        return await take_over.create_from(databases, state, record, copy_count, source, holders), {source}
+    return await databases.create(record, copies), set()
 
 
 def addresses(request: Request, tags: list[str]) -> list[str]:

@@ -331,7 +331,9 @@ class Databases(OpenDatabases):
             if self._shard_host and shard_map and len(shard_map.shards) > 1:
                 now = wire_time(self._clock.now())
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
-        raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[], **condition)
+        raft_index, names = await self._state.sharded.propose(
+            "delete", name=name, hard=hard, spared=[], outdates_kept_files=True, **condition
+        )
         for group_name in names:
             await self._instances.follow(to_lower(group_name))
             if not hard:
@@ -595,6 +597,15 @@ class Databases(OpenDatabases):
             return [tag for name in filter(self._state.records.has, names) for tag in self._state.files.unmade_on(name)]
 
         await self._wait_for_other_nodes(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
+
+    async def filled_elsewhere(self, name: str) -> None:
+        """Wait, for a limited time, until the added instances of a database on the reachable nodes are members."""
+        records = self._state.records
+
+        def unfilled() -> list[str]:
+            return list(records.topology(name).promotables) if records.has(name) else []
+
+        await self._wait_for_other_nodes(unfilled, limits.DATABASE_MADE_WAIT_MS / 1_000)
 
     async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
         """Wait up to `wait_s` for other nodes to remove deleted databases. Return the tags of those that have not."""

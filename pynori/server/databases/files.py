@@ -19,6 +19,7 @@ from pathlib import Path
 
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
+from pynori_core.writer import STRONG_POSITION
 
 from pynori.cluster.model import change_vectors, sharding, strong
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
@@ -41,6 +42,7 @@ from pynori.server.databases.folder_owners import is_owner, set_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
 from pynori.server.parts.strong.standing import comparable_vector
+from pynori.strong.member import EPOCH_POSITION
 from pynori.upgrade.server.folder_names import DatabaseFolders
 from pynori.upgrade.server.steps import FOLDER_STEPS
 from pynori.upgrade.steps import run_steps
@@ -269,6 +271,20 @@ class DatabaseFiles:
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         evidence = await asyncio.to_thread(gather_evidence, path, group)
         return vector, is_recovering or assess_files(evidence, last_etag) is FileAge.OLD
+
+    async def read_kept(self, name: str) -> tuple[str, int, int] | None:
+        """Return the change vector, epoch and position of a kept folder, or None if it cannot be read."""
+        if (path := self.path(name)) is None or not filesystem.exists(path):
+            return "", 0, 0
+        try:
+            database = await self._open(name, path)
+            try:
+                return database.change_vector, database.position(EPOCH_POSITION), database.position(STRONG_POSITION)
+            finally:
+                await database.close()
+        except (EngineError, PynoriError, OSError) as error:
+            log.warn("databases", f"the kept files of {name} cannot be read: {error}", db=name)
+            return None
 
     def has_unsent_writes(self, name: str) -> bool:
         """Return whether the folder of a deleted instance was kept for writes that the members lack."""

@@ -1,0 +1,102 @@
+"""A new database starts from the kept folder that has all writes, or is refused."""
+
+import re
+import shutil
+
+import pytest
+
+from tests.servers import stop_all
+from tests.sharding.databases import Endpoint, Refused
+from tests.strong.test_disasters import run_command
+from tests.strong.test_returning_nodes import read, write
+from tests.waiting import wait_until
+
+
+def create(node, name, members="", copies=0, **record):
+    record = {"DatabaseName": name, "Topology": {"Members": list(members)}, **record}
+    return Endpoint(node.url).ask(
+        "PUT", "/admin/databases", record, name=name, replicationFactor=copies, listKept="true"
+    )
+
+
+def delete(node, name, *, keeps_files, **fields):
+    Endpoint(node.url).ask(
+        "DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": not keeps_files, **fields}
+    )
+
+
+def test_a_folder_that_lagged_is_never_served(own_cluster):
+    first, _, lagging = own_cluster.nodes
+    create(first, "Kept")
+    assert write(first, "Kept", "things/old").status == 201
+    wait_until(lambda: read(lagging, "Kept", "things/old").status == 200)
+    assert stop_all([lagging]) == [0]
+    wait_until(lambda: write(first, "Kept", "things/new").status == 201)
+    Endpoint(first.url).ask("DELETE", "/databases/Kept/docs", id="things/old")
+    delete(first, "Kept", keeps_files=True)
+    with pytest.raises(Refused, match=r"node C has kept files .* and does not respond"):
+        create(first, "Kept")
+
+    lagging.start()
+    create(lagging, "Other", "C")  # It has caught up with the cluster.
+    with pytest.raises(Refused, match=r"lack writes that node [AB] has"):
+        create(lagging, "Kept", "C")
+    output = run_command("database", "create", "Kept", "--replication-factor", "3", "--url", lagging.url)
+    assert re.search(r"taken over the files on node [AB],", output)
+
+    def has_only_the_new_one(node):
+        assert read(node, "Kept", "things/old").status != 200
+        return read(node, "Kept", "things/new").status == 200
+
+    for node in own_cluster.nodes:
+        wait_until(lambda node=node: has_only_the_new_one(node))
+    wait_until(lambda: len(Endpoint(first.url).ask("GET", "/databases", name="Kept")["NodesTopology"]["Members"]) == 3)
+    assert Endpoint(first.url).ask("GET", "/databases", name="Kept")["Consistency"] == "Strong"
+
+
+def test_one_copy_is_placed_on_the_kept_files(cluster):
+    first, _, keeper = cluster.nodes
+    create(first, "Placed", "C")
+    assert write(keeper, "Placed").status == 201
+    delete(first, "Placed", keeps_files=True)
+    assert create(first, "Placed", copies=1)["Topology"]["Members"] == ["C"]
+    assert read(keeper, "Placed", "things/1").status == 200
+
+
+@pytest.mark.parametrize("cause", ["Removed", "Replaced", "Unrelated", "Divided"])
+def test_files_that_a_database_has_gone_on_without_are_not_taken_over(cluster, cause):
+    first, _, keeper = cluster.nodes
+    create(first, cause, "AC" if cause != "Unrelated" else "C")
+    assert write(keeper, cause, "things/secret").status == 201
+    if cause in ("Removed", "Divided"):
+        delete(first, cause, keeps_files=True, FromNodes=["C"])
+    else:
+        delete(first, cause, keeps_files=True)
+        create(first, cause, "A")
+    if cause == "Divided":
+        run_command("database", "shard", "divide", cause, "2", "--url", first.url)
+    Endpoint(first.url).ask("DELETE", f"/databases/{cause}/docs", id="things/secret")
+    delete(first, cause, keeps_files=cause == "Unrelated")
+
+    for settings in ({}, {"Replication.Consistency": "Eventual"}):
+        with pytest.raises(Refused, match="outdated files on node C"):
+            create(first, cause, Settings=settings)
+    shutil.rmtree(keeper.directory / "Databases" / cause)
+    create(first, cause)
+    for node in cluster.nodes:
+        wait_until(lambda node=node: read(node, cause, "things/secret").status != 503)
+        assert read(node, cause, "things/secret").status == 404
+
+
+def test_folders_with_different_writes_are_merged_only_on_request(cluster):
+    first, second, _ = cluster.nodes
+    eventual = {"Replication.Consistency": "Eventual"}
+    create(first, "Forked", "AB", Settings=eventual)
+    run_command("database", "pause-replication", "Forked", "--url", first.url)
+    for node, id in ((first, "things/a"), (second, "things/b")):
+        assert write(node, "Forked", id).status == 201
+    delete(first, "Forked", keeps_files=True)
+    with pytest.raises(Refused, match="have different writes"):
+        create(first, "Forked")
+    create(first, "Forked", "AB", Settings=eventual)
+    wait_until(lambda: all(read(first, "Forked", id).status == 200 for id in ("things/a", "things/b")))
