@@ -4,7 +4,7 @@
 function outlinesOnly(json: string, path: string): string | undefined {
   if (!path.includes("world-atlas")) return undefined;
   const { transform, arcs, objects } = JSON.parse(json);
-  const step = 4; // units of the atlas, which are 0.0036 degrees wide
+  const step = 10; // units of the atlas, which are 0.0036 degrees wide
   const coarseArcs = arcs.map((arc: number[][]) => {
     const position = [0, 0];
     return arc.map((move) =>
