@@ -221,6 +221,33 @@ def test_a_creation_that_fails_notes_the_files_of_the_other_members_again(tmp_pa
     run(tmp_path, steps)
 
 
+def test_the_folder_of_a_failed_take_over_is_not_passed_over_for_one_that_lagged(tmp_path, monkeypatch):
+    async def fail(name, group, database):
+        await database.close()
+        raise OSError("the disk has failed")
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await make_leader(a, [b, c])
+        record, path = {"DatabaseName": "db", "Settings": STRONG}, "/admin/databases?name=db&replicationFactor=3"
+        await api_of(a).json("PUT", path, record, 201)
+        await until(lambda: opened_on(c))
+        await cluster.stop(c)
+        await api_of(a).json("PUT", "/databases/db/docs?id=users/1", {}, 201)
+        await a.server.databases.delete(["db"], hard=False)
+        cluster.nodes.append(await c.start())
+        await until(lambda: c.state.files.kept_on("db") and a.server.sharding.network.is_reachable("C"))
+        with monkeypatch.context() as patches:
+            patches.setattr(a.server.databases, "serve", fail)
+            await api_of(a).json("PUT", path, record, 500)
+        refusal = await api_of(a).json("PUT", path, record, 500)
+        assert "outdated files on node B, C" in refusal["Message"]
+        await api_of(a).json("PUT", "/admin/databases?name=db", record | {"Topology": {"Members": ["A"]}}, 201)
+        await api_of(a).json("GET", "/databases/db/docs?id=users/1")
+
+    run(tmp_path, steps)
+
+
 def test_shards_are_refused_until_a_holder_that_is_down_has_been_removed(tmp_path):
     async def steps(cluster):
         a, b, _ = await keep_files_on_a(cluster)

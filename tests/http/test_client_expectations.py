@@ -142,6 +142,7 @@ def test_errors_have_the_types_that_ravendb_gives(desk: Run) -> None:
         ({"user_agent": "Apache-HttpClient/5.4"}, 304),
         ({"raven_client_version": "7.2.7.72051"}, 304),
         ({"raven_client_version": "7.2.10"}, 404),
+        ({"raven_client_version": "5.0.0.4", "user_agent": "python-requests/2"}, 404),
         ({}, 404),
         ({"accept": "*/*"}, 404),
         *(({"user_agent": agent}, 404) for agent in ("python-requests/2", "node", "Bun/1.2", "Amazon CloudFront")),

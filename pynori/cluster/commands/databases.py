@@ -54,6 +54,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
     kept_files.forget(view, record["DatabaseName"], members)
+    kept_files.forget_epoch(view, record["DatabaseName"])  # A folder that is taken over loses it, even if that fails.
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})
 
@@ -212,7 +213,9 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     if fields["hard"] and removed:
         instance_files.note_unremoved(view, record, removed, index, {})
     if fields.get("notes_kept_files"):
-        kept_files.note(view, record, [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]], index)
+        keepers = [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]]
+        are_outdated = fields.get("outdates_kept_files") and len(nodes) < len(all_nodes)
+        kept_files.note(view, record, keepers, -index if are_outdated else index)
     return True
 
 

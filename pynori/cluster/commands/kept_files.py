@@ -4,7 +4,7 @@ A new database of that name takes over those files, so its other instances have 
 cluster know that even while the nodes with the files are down.
 
 A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database.
-The index is negated once the files are *outdated*: a database of that name has gone on without them, and has ended.
+The index is negated once the files are *outdated*: a database of that name has gone on without them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ EPOCH_PREFIX: Final = "kept_epoch/"  # likewise, for the epoch of a database tha
 
 
 def note(view: View, record: Record, nodes: Collection[str], index: int) -> None:
-    """Note that the deletion with this raft index keeps the files of the instances on `nodes`."""
+    """Note that the deletion with this raft index, negated if they are outdated, keeps the files on `nodes`."""
     if not nodes or sharding.is_shard(record):
         return
     name = record["DatabaseName"]
@@ -37,7 +37,12 @@ def outdate(view: View, record: Record, keeps_files: bool) -> None:
     name = sharding.plain_name(record["DatabaseName"])
     if keeps_files and not sharding.is_shard(record) and (sequence := strong.sequence_of(record)):
         view.put("cluster", EPOCH_PREFIX + name, sequence.epoch)
-    elif view.get("cluster", EPOCH_PREFIX + name) is not None:
+    else:
+        forget_epoch(view, name)
+
+
+def forget_epoch(view: View, name: str) -> None:
+    if view.get("cluster", EPOCH_PREFIX + name) is not None:
         view.delete("cluster", EPOCH_PREFIX + name)
     if deletions := _deletions(view, name):
         view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
@@ -88,8 +93,7 @@ def forget(view: View, name: str, nodes: Collection[str]) -> None:
     remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
     if not remaining:
         view.delete("cluster", PREFIX + name)
-        if view.get("cluster", EPOCH_PREFIX + name) is not None:
-            view.delete("cluster", EPOCH_PREFIX + name)
+        forget_epoch(view, name)
     elif remaining != deletions:
         view.put("cluster", PREFIX + name, remaining)
 

@@ -222,6 +222,7 @@ class DatabaseRecords:
             "expected_index": before.stamp,
             "hard": not terms.keeps_files,
             "notes_kept_files": terms.keeps_files,
+            "outdates_kept_files": True,
             "covered": step.covered,
             "shrinks": not terms.keeps_factor,
             "reason": reason,

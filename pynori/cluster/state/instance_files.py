@@ -69,8 +69,10 @@ class InstanceFiles:
         return dict(self._replica.tables["cluster"].get(kept_files.PREFIX + name, {}))
 
     def outdated_on(self, name: str) -> set[str]:
-        """Return those nodes of `kept_on` whose files a later database of that name has gone on without."""
-        return {tag for tag, index in self.kept_on(name).items() if index < 0}
+        """Return those nodes of `kept_on` whose files a database of that name has gone on without."""
+        deletions = self.kept_on(name)
+        latest = max([0, *deletions.values()])
+        return {tag for tag, index in deletions.items() if index < latest}
 
     def kept_epoch(self, name: str) -> int | None:
         """Return the epoch of the database that has kept the files, or None unless it was strong."""

@@ -22,8 +22,10 @@ def is_python(fields: Fields) -> bool:
 
 
 def is_dotnet_or_java(fields: Fields) -> bool:
-    """Only the version of the .NET client has four numbers."""
-    return fields.get(_VERSION, b"").count(b".") == 3 or _agent(fields).startswith(b"apache-httpclient/")
+    """Of the clients that name no agent, only that for .NET has a version of four numbers."""
+    if agent := _agent(fields):
+        return agent.startswith(b"apache-httpclient/")
+    return fields.get(_VERSION, b"").count(b".") == 3
 
 
 def is_node(fields: Fields) -> bool:

@@ -447,9 +447,10 @@ class Databases(OpenDatabases):
         after = state.records.topology(name)
         new_tags = (tag for tag in (*after.instances, *after.awaited) if tag not in (*before, *awaited_before))
         chosen = node or next(new_tags, "")
-        if after.awaited:
-            await self._wait_for_conversion(name)
-        await self.made_elsewhere(name)
+        if not state.records.is_disabled(name):
+            if after.awaited:
+                await self._wait_for_conversion(name)
+            await self.made_elsewhere(name)
         return chosen
 
     async def set_disabled(self, name: str, disabled: bool) -> int:

@@ -15,7 +15,7 @@ from pynori.cluster.model import change_vectors, database_topology, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
-from pynori.errors import AlreadyExists, InvalidArgument, OperationFailed
+from pynori.errors import AlreadyExists, OperationFailed
 from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.sharding.shards import Instance, Network, together
 
@@ -65,7 +65,9 @@ async def choose_source(
             f"node {', '.join(silent_nodes)} has kept files of a deleted database '{name}', perhaps with its latest "
             "writes, and does not respond. Start or remove that node first."
         )
-    complete = await _find_complete(network, name, sorted(keepers), state.files.kept_epoch(name))
+    complete = sorted(keepers)
+    if len(keepers) > 1 or copy_count > 1:  # A single folder is read too, so that no copy waits for an unreadable one.
+        complete = await _find_complete(network, name, complete, state.files.kept_epoch(name))
     named = database_topology.named_members(Topology.of_record(record))
     source = next((tag for tag in named if tag in complete), complete[0])
     if source not in named and len(named) >= copy_count:
@@ -78,8 +80,6 @@ async def choose_source(
 
 async def _find_complete(network: Network, name: str, holders: list[str], last_epoch: int | None) -> list[str]:
     """Return the nodes whose folder has the writes of all others. Raises OperationFailed if there is none."""
-    if len(holders) == 1:
-        return holders
     responses = await together(network.send(Instance(tag, name, ""), CALL, ()) for tag in holders)
     vectors, positions = {}, {}
     for tag, response in zip(holders, responses, strict=True):
@@ -106,8 +106,7 @@ async def create_from(
     """Create a database on the kept files of `source`, and add its other copies, first on the nodes with a folder."""
     asked = Topology.of_record(record)
     named = database_topology.named_members(asked)
-    for tag in set(named).difference(topology.nodes(state.topology)):
-        raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
+    database_topology.place(copy_count, named, list(topology.nodes(state.topology)), (), ())  # for its refusals
     alone = database_topology.in_record(record, database_topology.with_members(asked, [source]))
     created = await databases.create(alone, 1, [source])
     preferred = [tag for tag in dict.fromkeys((*named, *holders)) if tag != source]
