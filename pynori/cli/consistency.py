@@ -149,7 +149,7 @@ def say_choice(client: HttpClient, name: str) -> None:
     database = client.get_json(with_query("/databases", name=name))
     conversion = format_group_command("consistency", name, "strong")
     if database.get("IsConverting"):
-        say(f"it has taken over kept files, and waits for its other copies. To wait: {conversion}")
+        say(f"it is not strong yet, because it has taken over kept files. To wait: {conversion}")
     elif database.get("Consistency") == STRONG:
         say(_STRONG_MEANING)
         say_missing_failover(client, name)

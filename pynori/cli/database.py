@@ -151,7 +151,7 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
     if is_at_terminal() and not yes:
         confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
     _delete(url, name, HardDelete=not keep_files)
-    say(f"{deleted} was deleted")
+    say(f"{deleted} was deleted" + (", and its files were kept" if keep_files else ""))
 
 
 @command.command("add-node")
@@ -205,7 +205,7 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, d
         show_dry_run(f"delete {describe_group(name)} on node {node}", preview["Losses"])
         return
     _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=True)
-    say(f"{describe_group(name)} was deleted on {name_of(node)}")
+    say(f"{describe_group(name)} was deleted on {name_of(node)}" + (", and its files were kept" if keep_files else ""))
 
 
 @command.command("set-replication-factor")

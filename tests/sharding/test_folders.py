@@ -41,6 +41,19 @@ def test_a_new_database_gets_all_kept_shards(cluster):
     assert [shard["Number"] for shard in db.status()["Shards"] if shard["State"] == "Serving"] == [5, 6]
 
 
+def test_a_new_shard_takes_over_no_folder_of_a_removed_copy(cluster):
+    db = cluster.create(1, 3)
+    db.store({"things/deleted": {}})
+    removal = {"DatabaseNames": [f"{db.name}$0"], "HardDelete": False, "FromNodes": ["C"]}
+    db.server.ask("DELETE", "/admin/databases", removal)
+    delete(db, hard=True)
+
+    db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {"Members": ["C"]}}}}, name=db.name)
+
+    assert db.query("from @all_docs")["TotalResults"] == 0
+    assert len(list((cluster.nodes[2].directory / "Databases").glob(f"{db.name}$0.*.old"))) == 1
+
+
 def test_the_kept_folder_of_an_unsharded_database_is_not_ignored(cluster):
     db = cluster.create()
     delete(db, hard=False)

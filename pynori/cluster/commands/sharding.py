@@ -279,6 +279,8 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     shard_field = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
     if group.get("Lineage"):  # of a restored shard
         shard_field["Lineage"] = group["Lineage"]
+    if group.get("KeptOn"):
+        shard_field["KeptOn"] = group["KeptOn"]
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: shard_field}
     view.put_record(databases.with_stamped(record, topology, index), index)
     view.put("creating", to_lower(name), {"nodes": nodes})

@@ -99,6 +99,17 @@ class DatabaseFiles:
         path = self.path(name)
         return path is not None and any(filesystem.exists(path / mark) for mark in (_LEFT_OVER, _UNSENT))
 
+    def _is_in_the_way(self, name: str) -> bool:
+        """Return whether a new instance must not take over the folder of its name, if that is of another group.
+
+        A shard takes over only the folders that its creation has chosen. Any other may have missed writes.
+        """
+        records = self._state.records
+        if not (records.has(name) and sharding.is_numbered(records.shared(name))):
+            return self.is_left_over(name)
+        is_chosen = self._state.node_tag in records.shared(name)[sharding.SHARD].get("KeptOn", ())
+        return self.is_left_over(name) if is_chosen else self.exist(name)
+
     async def _mark_unused_as_left_over(self) -> None:
         """Mark the folders that no instance has. On old files, they may be those of deleted databases."""
         records = self._state.records
@@ -139,7 +150,7 @@ class DatabaseFiles:
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
-        if may_make and path is not None and self.is_left_over(name) and not _has_served(path, group):
+        if may_make and path is not None and self._is_in_the_way(name) and not _has_served(path, group):
             aside = await self.put_aside(name)
             log.warn("databases", f"the folder of {name} was left over from another database, and is {aside}", db=name)
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)

@@ -103,8 +103,7 @@ class ShardChanges:
         full_record = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(full_record, find_corrections(full_record["Indexes"].values()))
         groups = await self._empty_groups(full_record, max(replication_factor, *factors, 1), wanted, ())
-        if not has_kept_files:
-            groups = _with_logs(groups)
+        groups = [{**group, "KeptOn": group["Members"]} for group in groups] if has_kept_files else _with_logs(groups)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
         await self._wait_until_served(name)
