@@ -197,7 +197,9 @@ def test_a_folder_that_was_moved_away_makes_no_member_wait(tmp_path, monkeypatch
 def test_the_note_outlives_a_database_on_other_nodes_until_its_node_gets_an_instance(tmp_path):
     async def steps(cluster):
         _, b, _ = await keep_files_on_a(cluster)
+        note = b.state.files.kept_on("db")
         assert await create(b, "BC") == "BC"
+        assert b.state.files.kept_on("db") == note  # Stored creations must have the effect that they had.
         await b.server.databases.delete(["db"], hard=True)
         await b.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["B"]}}, 1)
         assert b.state.files.kept_on("db").keys() == {"A"}

@@ -97,6 +97,24 @@ def test_the_files_of_a_removed_instance_stay_outdated_when_the_only_copy_is_giv
         create(first, "Gone")
 
 
+def test_a_single_shard_leaves_out_the_node_that_was_down_at_its_deletion(own_cluster):
+    first, _, absent = own_cluster.nodes
+    sharding = {"Shards": {"0": {"Members": ["A", "B", "C"]}}}
+    create(first, "Single", Sharding=sharding)
+    assert write(first, "Single", "things/secret").status == 201
+    delete(first, "Single$0", keeps_files=True, FromNodes=["C"])
+    delete(first, "Single", keeps_files=False)
+    assert stop_all([absent]) == [0]
+    wait_until(lambda: create(first, "Single", Sharding=sharding), ignore=(Refused,))
+    wait_until(lambda: write(first, "Single").status == 201)
+    delete(first, "Single", keeps_files=True)
+    absent.start()
+    create(absent, "Other", "C")  # It has caught up with the cluster.
+    assert create(first, "Single")["KeptFilesOn"] == ["A", "B"]
+    wait_until(lambda: read(first, "Single", "things/1").status == 200)
+    assert read(first, "Single", "things/secret").status == 404
+
+
 def test_folders_with_different_writes_are_merged_only_on_request(cluster):
     first, second, _ = cluster.nodes
     eventual = {"Replication.Consistency": "Eventual"}

@@ -39,13 +39,13 @@ def outdate(view: View, record: Record, keeps_files: bool) -> None:
         view.put("cluster", EPOCH_PREFIX + name, sequence.epoch)
     else:
         forget_epoch(view, name)
+    if deletions := _deletions(view, name):
+        view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
 
 
 def forget_epoch(view: View, name: str) -> None:
     if view.get("cluster", EPOCH_PREFIX + name) is not None:
         view.delete("cluster", EPOCH_PREFIX + name)
-    if deletions := _deletions(view, name):
-        view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
 
 
 def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:

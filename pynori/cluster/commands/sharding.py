@@ -45,7 +45,7 @@ def create(view: View, fields: Fields, index: int) -> None:
 def delete(view: View, fields: Fields, index: int) -> list[str]:
     """Delete all groups of a sharded database, and return their names.
 
-    fields: as of `databases.delete`. To keep the files of several shards, also: fence, a raft index; complete, by the
+    fields: as of `databases.delete`. To keep the files, also: fence, a raft index; complete, by the
     name of each shard, the nodes that have all commits up to the end of its batches.
     """
     groups = view.groups(fields["name"])

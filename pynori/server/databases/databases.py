@@ -328,7 +328,7 @@ class Databases(OpenDatabases):
         if not hard:
             await self._state.sharded.wait_for_retirement(name)
             shard_map = self._state.sharded.get(name)
-            if self._shard_host and shard_map and len(shard_map.shards) > 1:
+            if self._shard_host and shard_map and any(shard.number != sharding.ORIGINAL for shard in shard_map.shards):
                 now = wire_time(self._clock.now())
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
         raft_index, names = await self._state.sharded.propose(

@@ -106,17 +106,21 @@ class ShardChanges:
         groups = [{**group, "KeptOn": group["Members"]} for group in groups] if has_kept_files else _with_logs(groups)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
-        await self._wait_until_served(name)
+        await self._wait_until_served(name, has_kept_files)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 
-    async def _wait_until_served(self, name: str) -> None:
+    async def _wait_until_served(self, name: str, has_kept_files: bool) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
         shards = self._state.sharded.find(name).shards
         for shard in shards:
             await self._databases.until_made(shard.name)
             _, failure = self._databases.look_up(to_lower(shard.name))
             if failure is not None:
-                await self._state.sharded.propose("delete", name=name, hard=False, spared=[], keeps_permissions=True)
+                # The next attempt may take over only the folders that this one has chosen.
+                kept = {each.name: list(each.members) if has_kept_files else [] for each in shards}
+                await self._state.sharded.propose(
+                    "delete", name=name, hard=False, spared=[], keeps_permissions=True, complete=kept
+                )
                 raise DatabaseLoadFailure(f"{shard.title} cannot be opened: {failure}")
         if not self._state.sharded.find(name).is_disabled:
             await self._databases.made_elsewhere(*(shard.name for shard in shards))

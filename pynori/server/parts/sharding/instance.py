@@ -87,7 +87,7 @@ class DatabaseShard(Part):
         database = self._database
         marks = {BUCKETS_MARK: _mark(sharding.describe(shard.buckets)), GROUP_MARK: _mark(shard.group_id)}
         stored = {name: database.position(name) for name in marks}
-        # A database that is created again takes over its old folders, as an unsharded one does. A target must be empty.
+        # A database that is created again may take over its old folders. A target must be empty.
         checked = list(marks) if shard.state is State.FILLING else [BUCKETS_MARK]
         if any(stored[name] not in (0, marks[name]) for name in checked):
             raise DatabaseLoadFailure(
