@@ -115,6 +115,22 @@ def test_a_single_shard_leaves_out_the_node_that_was_down_at_its_deletion(own_cl
     assert read(first, "Single", "things/secret").status == 404
 
 
+def test_the_folders_of_a_database_that_was_being_divided_are_compared_by_their_log(own_cluster):
+    first, _, lagging = own_cluster.nodes
+    create(first, "Half")
+    assert write(first, "Half", "things/old").status == 201
+    assert stop_all([lagging]) == [0]
+    wait_until(lambda: write(first, "Half", "things/new").status == 201)
+    run_command("database", "shard", "divide", "Half", "2", "--no-wait", "--url", first.url)  # It waits for node C.
+    delete(first, "Half", keeps_files=True)
+    with pytest.raises(Refused, match="node C has kept files"):
+        create(first, "Half")
+    lagging.start()
+    create(lagging, "Other", "C")  # It has caught up with the cluster.
+    assert create(first, "Half")["KeptFilesOn"] in (["A"], ["B"])
+    wait_until(lambda: read(first, "Half", "things/new").status == 200)
+
+
 def test_folders_with_different_writes_are_merged_only_on_request(cluster):
     first, second, _ = cluster.nodes
     eventual = {"Replication.Consistency": "Eventual"}

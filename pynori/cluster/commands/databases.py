@@ -214,8 +214,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
         instance_files.note_unremoved(view, record, removed, index, {})
     if fields.get("notes_kept_files"):
         keepers = [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]]
-        are_outdated = fields.get("outdates_kept_files") and len(nodes) < len(all_nodes)
-        kept_files.note(view, record, keepers, -index if are_outdated else index)
+        kept_files.note(view, record, keepers, index, fields, is_partial=len(nodes) < len(all_nodes))
     return True
 
 

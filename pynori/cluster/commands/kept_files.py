@@ -21,12 +21,18 @@ PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-s
 EPOCH_PREFIX: Final = "kept_epoch/"  # likewise, for the epoch of a database that was strong at its deletion
 
 
-def note(view: View, record: Record, nodes: Collection[str], index: int) -> None:
-    """Note that the deletion with this raft index, negated if they are outdated, keeps the files on `nodes`."""
-    if not nodes or sharding.is_shard(record):
+def note(view: View, record: Record, nodes: Collection[str], index: int, fields: Fields, is_partial: bool) -> None:
+    """Note that the command with this raft index keeps the files of the instances on `nodes`.
+
+    With `outdates_kept_files` in its fields, they are outdated if other instances go on (`is_partial`), and a database
+    that is being divided still counts as unsharded.
+    """
+    outdates = fields.get("outdates_kept_files", False)
+    if not nodes or (sharding.is_numbered(record) if outdates else sharding.is_shard(record)):
         return
     name = record["DatabaseName"]
-    view.put("cluster", PREFIX + name, _deletions(view, name) | dict.fromkeys(nodes, index))
+    deletions = dict.fromkeys(nodes, -index if outdates and is_partial else index)
+    view.put("cluster", PREFIX + name, _deletions(view, name) | deletions)
 
 
 def outdate(view: View, record: Record, keeps_files: bool) -> None:
@@ -35,7 +41,7 @@ def outdate(view: View, record: Record, keeps_files: bool) -> None:
     If that one keeps files and is strong, note its epoch, by which they can be compared.
     """
     name = sharding.plain_name(record["DatabaseName"])
-    if keeps_files and not sharding.is_shard(record) and (sequence := strong.sequence_of(record)):
+    if keeps_files and not sharding.is_numbered(record) and (sequence := strong.sequence_of(record)):
         view.put("cluster", EPOCH_PREFIX + name, sequence.epoch)
     else:
         forget_epoch(view, name)

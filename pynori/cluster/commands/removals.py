@@ -46,7 +46,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         covered = {} if fields["covered"] is None else {tag: fields["covered"]}
         instance_files.note_unremoved(view, record, [tag], index, covered)
     elif fields.get("notes_kept_files"):
-        kept_files.note(view, record, [tag], -index if fields.get("outdates_kept_files") else index)
+        kept_files.note(view, record, [tag], index, fields, is_partial=True)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
 

@@ -55,9 +55,13 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
         refuse_retired(shard_map)
         if "fence" in fields and not _are_fenced(view, shard_map.shards, fields["fence"]):
             raise RaftConcurrency(f"the shards of database '{shard_map.name}' have served again. Try again.")
+    is_being_divided = not all(map(sharding.is_numbered, groups))
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
-        databases.delete(view, {**fields, "name": name, "nodes": None, "hard": is_hard}, index)
+        deletion = {**fields, "name": name, "nodes": None, "hard": is_hard}
+        if is_being_divided and sharding.is_numbered(record):  # The note of kept files is that of the unsharded copy.
+            deletion["outdates_kept_files"] = False
+        databases.delete(view, deletion, index)
     if shard_map is not None:
         _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     return names

@@ -332,7 +332,7 @@ class Databases(OpenDatabases):
                 now = wire_time(self._clock.now())
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
         raft_index, names = await self._state.sharded.propose(
-            "delete", name=name, hard=hard, spared=[], outdates_kept_files=True, **condition
+            "delete", name=name, hard=hard, spared=[], notes_kept_files=not hard, outdates_kept_files=True, **condition
         )
         for group_name in names:
             await self._instances.follow(to_lower(group_name))

@@ -94,8 +94,8 @@ async def _find_complete(network: Network, name: str, holders: list[str], last_e
     complete = [tag for tag in holders if all(change_vectors.covers(vectors[tag], other) for other in vectors.values())]
     if not complete:
         raise OperationFailed(
-            f"the kept files of '{name}' on node {', '.join(holders)} have different writes. To merge them, create "
-            f"the database on those nodes with the consistency eventual. Otherwise move all but one {_MOVE_AWAY}."
+            f"the kept files of '{name}' on node {', '.join(holders)} may have different writes. To keep them all, "
+            "create the database on those nodes with the consistency eventual, and then convert it to strong."
         )
     return complete
 
