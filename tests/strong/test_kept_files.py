@@ -88,10 +88,15 @@ def test_files_that_a_database_has_gone_on_without_are_not_taken_over(cluster, c
         assert read(node, cause, "things/secret").status == 404
 
 
-def test_the_files_of_a_removed_instance_stay_outdated_when_the_only_copy_is_given_up(own_cluster):
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_kept_files_stay_outdated_when_the_only_copy_is_given_up(own_cluster, is_created_again):
     first, _, last = own_cluster.nodes
     create(first, "Gone", "CA")
-    delete(last, "Gone", keeps_files=True, FromNodes=["A"])
+    if is_created_again:
+        delete(last, "Gone", keeps_files=True)
+        create(last, "Gone", "C")
+    else:
+        delete(last, "Gone", keeps_files=True, FromNodes=["A"])
     run_command("cluster", "remove", "C", "--force", "--yes", "--url", first.url)
     with pytest.raises(Refused, match="outdated files on node A"):
         create(first, "Gone")

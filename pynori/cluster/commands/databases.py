@@ -43,7 +43,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     """Create a database, and choose its nodes.
 
     fields: record, whose members are the nodes that the client has named; factor, candidates and away, which are the
-    arguments of `database_topology.place`; holders, which may be missing, for `kept_files.with_late_joiners`.
+    arguments of `database_topology.place`; holders and outdates_kept_files, which may be missing (`kept_files.py`).
     """
     record = backups.with_server_wide(view, new_record(view, fields))
     asked = Topology.of_record(record)
@@ -54,6 +54,8 @@ def create(view: View, fields: Fields, index: int) -> None:
     placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
     kept_files.forget(view, record["DatabaseName"], members)
+    if fields.get("outdates_kept_files") and not set(members).isdisjoint(fields["holders"]):
+        kept_files.outdate(view, record, keeps_files=False)  # The database goes on without the other folders.
     kept_files.forget_epoch(view, record["DatabaseName"])  # A folder that is taken over loses it, even if that fails.
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})

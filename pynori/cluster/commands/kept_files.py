@@ -36,9 +36,9 @@ def note(view: View, record: Record, nodes: Collection[str], index: int, fields:
 
 
 def outdate(view: View, record: Record, keeps_files: bool) -> None:
-    """Mark all files that were kept so far as outdated, because a later database of that name is being deleted.
+    """Mark all files that were kept so far as outdated, because a later database takes over others or is deleted.
 
-    If that one keeps files and is strong, note its epoch, by which they can be compared.
+    If a strong one is deleted and keeps its files, note its epoch, by which they can be compared.
     """
     name = sharding.plain_name(record["DatabaseName"])
     if keeps_files and not sharding.is_numbered(record) and (sequence := strong.sequence_of(record)):

@@ -233,7 +233,7 @@ def _note_kept(
     """
     holders = complete or {shard.name: shard.topology.complete_copies for shard in shards}
     described = [
-        {"Number": shard.number, "Buckets": shard.buckets, "Members": holders[shard.name]}
+        {"Number": shard.number, "Buckets": shard.buckets, "Members": holders.get(shard.name, [])}
         | ({"IsStrong": True} if shard.has_log else {})
         for shard in shards
         if shard.number != ORIGINAL

@@ -95,7 +95,8 @@ async def _find_complete(network: Network, name: str, holders: list[str], last_e
     if not complete:
         raise OperationFailed(
             f"the kept files of '{name}' on node {', '.join(holders)} may have different writes. To keep them all, "
-            "create the database on those nodes with the consistency eventual, and then convert it to strong."
+            "create the database on those nodes with the consistency eventual, and then convert it to strong. "
+            "`pynori export --folder` shows what each has."
         )
     return complete
 
