@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from pynori.cluster.model import strong
+from pynori.cluster.model import database_topology, strong
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.cluster.test_checked_transactions import GOLDEN
@@ -246,6 +246,18 @@ def test_the_folder_of_a_failed_take_over_is_not_passed_over_for_one_that_lagged
         assert "outdated files on node B, C" in refusal["Message"]
         await api_of(a).json("PUT", "/admin/databases?name=db", record | {"Topology": {"Members": ["A"]}}, 201)
         await api_of(a).json("GET", "/databases/db/docs?id=users/1")
+
+    run(tmp_path, steps)
+
+
+def test_a_removal_that_the_supervisor_finishes_notes_its_files_as_outdated(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A", "B"]}}, 2)
+        await until(lambda: opened_on(b))
+        await a.state.records.change_topology("db", lambda group: database_topology.leave(group, "B", True, True))
+        await until(lambda: a.state.records.instances("db") == ["A"])
+        assert a.state.files.outdated_on("db") == {"B"}
 
     run(tmp_path, steps)
 

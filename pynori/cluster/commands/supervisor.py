@@ -7,7 +7,7 @@ that a leader proposed before it was cut off is refused if it arrives later.
 from __future__ import annotations
 
 from pynori import limits
-from pynori.cluster.commands import databases, held_names, instance_files
+from pynori.cluster.commands import databases, held_names, instance_files, kept_files
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
@@ -22,7 +22,8 @@ def change(view: View, fields: Fields, index: int) -> None:
 
     fields: name; topology; expected_index, the stamp of the topology that it was made from; term; decisions, a list of
     {kind, tag, reason}; at; deleted, the instances whose files are to be removed, each with a change vector. The files
-    stay if they hold anything beyond it.
+    stay if they hold anything beyond it. With outdates_kept_files, which may be missing, the files that a removal
+    keeps are noted.
 
     Raises: RaftConcurrency, OperationFailed.
     """
@@ -48,6 +49,10 @@ def put_decision(view: View, fields: Fields, changed: Topology, index: int) -> N
     if fields["deleted"]:
         held_names.hold(view, record, fields["deleted"], index)
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
+    if fields.get("outdates_kept_files"):
+        leaving = Topology.of_record(record).leaving
+        keepers = [tag for tag, terms in leaving.items() if terms.keeps_files and tag not in changed.instances]
+        kept_files.note(view, record, keepers, index, fields, is_partial=True)
     note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)
 
 
