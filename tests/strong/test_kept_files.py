@@ -6,10 +6,17 @@ import shutil
 import pytest
 
 from tests.servers import stop_all
-from tests.sharding.databases import Endpoint, Refused
+from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
 from tests.strong.test_returning_nodes import read, write
 from tests.waiting import wait_until
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """These tests leave databases and folders behind, which those of other files must not see."""
+    with running_cluster(tmp_path_factory.mktemp("kept"), 3) as running:
+        yield running
 
 
 def create(node, name, members="", copies=0, **record):
