@@ -143,6 +143,28 @@ def test_the_folders_of_a_database_that_was_being_divided_are_compared_by_their_
     wait_until(lambda: read(first, "Half", "things/new").status == 200)
 
 
+@pytest.mark.parametrize("loss", ["moved folder", "removed node"])
+def test_a_part_of_the_folders_is_not_taken_for_complete(own_cluster, tmp_path, loss):
+    first, second, _ = own_cluster.nodes
+    create(first, "Part", "BC")
+    assert write(second, "Part").status == 201
+    delete(second, "Part", keeps_files=True)
+    folder = second.directory / "Databases/Part"
+    if loss == "moved folder":
+        shutil.move(folder, tmp_path / "moved")
+    else:
+        run_command("cluster", "remove", "B", "--yes", "--url", first.url)
+    for _ in range(2):
+        with pytest.raises(Refused, match="files on node C, which may lack writes of those that node B had"):
+            create(first, "Part")
+    if loss == "moved folder":
+        shutil.move(tmp_path / "moved", folder)
+        create(first, "Part")
+        wait_until(lambda: read(first, "Part", "things/1").status == 200)
+    else:
+        assert create(first, "Part", "C", Settings={"Replication.Consistency": "Eventual"})["KeptFilesOn"] == ["C"]
+
+
 def test_folders_with_different_writes_are_merged_only_on_request(cluster):
     first, second, _ = cluster.nodes
     eventual = {"Replication.Consistency": "Eventual"}

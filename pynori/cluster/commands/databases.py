@@ -55,8 +55,8 @@ def create(view: View, fields: Fields, index: int) -> None:
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
     kept_files.forget(view, record["DatabaseName"], members)
     if fields.get("outdates_kept_files") and not set(members).isdisjoint(fields["holders"]):
-        kept_files.outdate(view, record, keeps_files=False)  # The database goes on without the other folders.
-    kept_files.forget_epoch(view, record["DatabaseName"])  # A folder that is taken over loses it, even if that fails.
+        kept_files.outdate(view, record["DatabaseName"])  # The database goes on without the other folders.
+    kept_files.forget_copies(view, record["DatabaseName"])  # A folder loses its epoch even if its take-over fails.
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})
 
@@ -203,9 +203,12 @@ def delete(view: View, fields: Fields, index: int) -> bool:
         return False
     held_names.hold(view, record, nodes, index)
     if len(nodes) == len(all_nodes):
-        forget_database(view, record, fields.get("keeps_permissions", False))
         if fields.get("outdates_kept_files"):
-            kept_files.outdate(view, record, keeps_files=bool(fields.get("notes_kept_files")))
+            kept_files.outdate(view, sharding.plain_name(record["DatabaseName"]))
+            if not fields["hard"] and not sharding.is_numbered(record):
+                unmade = instance_files.unmade(view.get("creating", to_lower(fields["name"])))
+                kept_files.note_copies(view, record, [tag for tag in nodes if tag not in unmade])
+        forget_database(view, record, fields.get("keeps_permissions", False))
     else:
         changed = Topology.of_record(record)
         for tag in nodes:

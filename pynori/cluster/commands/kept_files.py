@@ -18,7 +18,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 
 PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-sensitive, in the table `cluster`
-EPOCH_PREFIX: Final = "kept_epoch/"  # likewise, for the epoch of a database that was strong at its deletion
+COPIES_PREFIX: Final = "kept_copies/"  # likewise, for `note_copies`
 
 
 def note(view: View, record: Record, nodes: Collection[str], index: int, fields: Fields, is_partial: bool) -> None:
@@ -35,23 +35,23 @@ def note(view: View, record: Record, nodes: Collection[str], index: int, fields:
     view.put("cluster", PREFIX + name, _deletions(view, name) | deletions)
 
 
-def outdate(view: View, record: Record, keeps_files: bool) -> None:
-    """Mark all files that were kept so far as outdated, because a later database takes over others or is deleted.
-
-    If a strong one is deleted and keeps its files, note its epoch, by which they can be compared.
-    """
-    name = sharding.plain_name(record["DatabaseName"])
-    if keeps_files and not sharding.is_numbered(record) and (sequence := strong.sequence_of(record)):
-        view.put("cluster", EPOCH_PREFIX + name, sequence.epoch)
-    else:
-        forget_epoch(view, name)
+def outdate(view: View, name: str) -> None:
+    """Mark all files that were kept so far as outdated, because a later database takes over others or is deleted."""
+    forget_copies(view, name)
     if deletions := _deletions(view, name):
         view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
 
 
-def forget_epoch(view: View, name: str) -> None:
-    if view.get("cluster", EPOCH_PREFIX + name) is not None:
-        view.delete("cluster", EPOCH_PREFIX + name)
+def note_copies(view: View, record: Record, nodes: Collection[str]) -> None:
+    """Note the nodes whose folders together have all writes of a deleted database, and its epoch if it was strong."""
+    sequence = strong.sequence_of(record)
+    copies = {"nodes": list(nodes), "epoch": sequence.epoch if sequence else None}
+    view.put("cluster", COPIES_PREFIX + record["DatabaseName"], copies)
+
+
+def forget_copies(view: View, name: str) -> None:
+    if view.get("cluster", COPIES_PREFIX + name) is not None:
+        view.delete("cluster", COPIES_PREFIX + name)
 
 
 def with_late_joiners(view: View, name: str, placed: Topology, holders: Iterable[str]) -> Topology:
@@ -99,7 +99,7 @@ def forget(view: View, name: str, nodes: Collection[str]) -> None:
     remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
     if not remaining:
         view.delete("cluster", PREFIX + name)
-        forget_epoch(view, name)
+        forget_copies(view, name)
     elif remaining != deletions:
         view.put("cluster", PREFIX + name, remaining)
 

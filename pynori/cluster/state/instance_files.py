@@ -74,10 +74,10 @@ class InstanceFiles:
         latest = max([0, *deletions.values()])
         return {tag for tag, index in deletions.items() if index < latest}
 
-    def kept_epoch(self, name: str) -> int | None:
-        """Return the epoch of the database that has kept the files, or None unless it was strong."""
-        epoch: int | None = self._replica.tables["cluster"].get(kept_files.EPOCH_PREFIX + name)
-        return epoch
+    def kept_copies(self, name: str) -> tuple[list[str], int | None]:
+        """Return the nodes that had a copy when a database was deleted with its files kept, and its epoch, if any."""
+        copies = self._replica.tables["cluster"].get(kept_files.COPIES_PREFIX + name)
+        return (copies["nodes"], copies["epoch"]) if copies else ([], None)
 
     async def forget_kept(self, name: str, deletions: dict[str, int]) -> None:
         """Tell the cluster that the files of these entries of `kept_on` are gone."""

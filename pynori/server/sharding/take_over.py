@@ -63,17 +63,24 @@ async def choose_source(
     if silent_nodes := sorted(keepers.difference(holders)):
         raise OperationFailed(
             f"node {', '.join(silent_nodes)} has kept files of a deleted database '{name}', perhaps with its latest "
-            "writes, and does not respond. Start or remove that node first."
+            "writes, and does not respond. Start that node first."
+        )
+    copy_nodes, epoch = state.files.kept_copies(name)
+    if missing_nodes := sorted(set(copy_nodes) - keepers):
+        raise OperationFailed(
+            f"a deleted database '{name}' has left files on node {', '.join(sorted(keepers))}, which may lack writes "
+            f"of those that node {', '.join(missing_nodes)} had. Put those back, or move the others {_MOVE_AWAY}. "
+            "To accept the files as they are, create the database with the consistency eventual, and then convert it."
         )
     complete = sorted(keepers)
     if len(keepers) > 1 or copy_count > 1:  # A single folder is read too, so that no copy waits for an unreadable one.
-        complete = await _find_complete(network, name, complete, state.files.kept_epoch(name))
+        complete = await _find_complete(network, name, complete, epoch)
     named = database_topology.named_members(Topology.of_record(record))
     source = next((tag for tag in named if tag in complete), complete[0])
     if source not in named and len(named) >= copy_count:
         raise OperationFailed(
             f"the kept files of '{name}' on the chosen nodes lack writes that node {source} has. "
-            f"Choose node {source} too, or move its files {_MOVE_AWAY}."
+            f"Choose node {source} too."
         )
     return source
 
