@@ -332,7 +332,8 @@ def test_a_kept_only_copy_is_taken_over_after_a_move(own_cluster, tmp_path):
     node.ask("DELETE", "/admin/databases", {"DatabaseNames": ["Single"], "HardDelete": False})
     assert stop_all([node]) == [0]
     wait_until(lambda: first.ask("GET", "/cluster/topology")["Leader"] in ("A", "B"))
-    run_command("database", "create", "Single", "--node", "C", "--url", first.url)
+    # Only a multi-master database is created while a node with kept files is down.
+    run_command("database", "create", "Single", "--node", "C", "--consistency", "eventual", "--url", first.url)
     node.directory = shutil.copytree(node.directory, tmp_path / "moved")
     node.start()
     wait_until(lambda: read(node, "Single", "things/1").status == 200)

@@ -11,6 +11,7 @@ from tests.servers import ROOT
 
 RELEASE_COMMITS = {"0.2.0": "7c15a76f", "0.3.0": "24e050f1", "0.4.0": "f0c75fc1"}  # by version
 LAST_RELEASE = "0.4.0"
+QUICKJS = "quickjs-ng==0.17.0.2"  # The releases declare the C interface of this version.
 
 
 def build_release(release: str) -> Path:
@@ -27,5 +28,6 @@ def build_release(release: str) -> Path:
             check=True,
             env={key: value for key, value in os.environ.items() if key != "PYTHONPATH"},
         )
+        subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--target", folder, QUICKJS], check=True)
         done.touch()
     return folder
