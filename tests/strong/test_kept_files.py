@@ -159,8 +159,11 @@ def test_a_part_of_the_folders_is_not_taken_for_complete(own_cluster, tmp_path, 
             create(first, "Part")
     if loss == "moved folder":
         shutil.move(tmp_path / "moved", folder)
-        create(first, "Part")
-        wait_until(lambda: read(first, "Part", "things/1").status == 200)
+        (source,) = create(first, "Part", copies=1)["KeptFilesOn"]
+        assert read(own_cluster.nodes["ABC".index(source)], "Part", "things/1").status == 200
+        delete(first, "Part", keeps_files=False)
+        with pytest.raises(Refused, match="outdated files on node"):
+            create(first, "Part")
     else:
         assert create(first, "Part", "C", Settings={"Replication.Consistency": "Eventual"})["KeptFilesOn"] == ["C"]
 

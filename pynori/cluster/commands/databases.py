@@ -53,10 +53,9 @@ def create(view: View, fields: Fields, index: int) -> None:
     members = database_topology.place(fields["factor"], asked.members, candidates, fields["away"], others)
     placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
+    if fields.get("outdates_kept_files"):
+        kept_files.outdate_others(view, record["DatabaseName"], members, fields.get("holders", ()), index)
     kept_files.forget(view, record["DatabaseName"], members)
-    if fields.get("outdates_kept_files") and not set(members).isdisjoint(fields["holders"]):
-        kept_files.outdate(view, record["DatabaseName"])  # The database goes on without the other folders.
-    kept_files.forget_copies(view, record["DatabaseName"])  # A folder loses its epoch even if its take-over fails.
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})
 

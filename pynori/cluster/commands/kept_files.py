@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, sharding, strong
+from pynori.cluster.model import database_topology, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 
@@ -40,6 +40,19 @@ def outdate(view: View, name: str) -> None:
     forget_copies(view, name)
     if deletions := _deletions(view, name):
         view.put("cluster", PREFIX + name, {tag: -abs(index) for tag, index in deletions.items()})
+
+
+def outdate_others(view: View, name: str, members: Collection[str], holders: Iterable[str], index: int) -> None:
+    """Outdate the kept files that a new database leaves behind, if one of its `members` takes over a folder."""
+    noted = _deletions(view, name)
+    if {*holders, *noted}.isdisjoint(members):
+        return
+    # A folder that was moved away for a while has left the note.
+    copies = view.get("cluster", COPIES_PREFIX + name) or {"nodes": []}
+    nodes = topology.nodes(view.get(*topology.KEY))
+    if unnoted := [tag for tag in copies["nodes"] if tag in nodes and tag not in noted]:
+        view.put("cluster", PREFIX + name, noted | dict.fromkeys(unnoted, index))
+    outdate(view, name)
 
 
 def note_copies(view: View, record: Record, nodes: Collection[str]) -> None:

@@ -151,8 +151,9 @@ class DatabaseRecords:
         added = kept_files.late_joiners(eligible, holders)
         record = database_topology.in_record(record, database_topology.with_added(Topology.of_record(record), added))
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
+        fields["outdates_kept_files"] = True
         if holders:
-            fields |= {"holders": list(holders), "outdates_kept_files": True}
+            fields["holders"] = list(holders)
         version = 3 if strong.is_wanted_with(record, max(replication_factor, len(named))) else 2
         index, _ = await replica.driver.propose("database.create", fields, version)
         return index, records.complete(replica.record(record["DatabaseName"]))

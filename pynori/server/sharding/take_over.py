@@ -70,7 +70,8 @@ async def choose_source(
         raise OperationFailed(
             f"a deleted database '{name}' has left files on node {', '.join(sorted(keepers))}, which may lack writes "
             f"of those that node {', '.join(missing_nodes)} had. Put those back, or move the others {_MOVE_AWAY}. "
-            "To accept the files as they are, create the database with the consistency eventual, and then convert it."
+            "To give up such writes and deletions, create the database on the nodes that have files, with the "
+            "consistency eventual, and then convert it."
         )
     complete = sorted(keepers)
     if len(keepers) > 1 or copy_count > 1:  # A single folder is read too, so that no copy waits for an unreadable one.
