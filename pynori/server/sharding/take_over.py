@@ -69,7 +69,8 @@ async def choose_source(
     if missing_nodes := sorted(set(copy_nodes) - keepers):
         raise OperationFailed(
             f"a deleted database '{name}' has left files on node {', '.join(sorted(keepers))}, which may lack writes "
-            f"of those that node {', '.join(missing_nodes)} had. Put those back, or move the others {_MOVE_AWAY}. "
+            f"of those that node {', '.join(missing_nodes)} had. Put those back, without a file `left-over`, or "
+            f"move the others {_MOVE_AWAY}. "
             "To give up such writes and deletions, create the database on the nodes that have files, with the "
             "consistency eventual, and then convert it."
         )
