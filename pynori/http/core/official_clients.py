@@ -36,4 +36,4 @@ def is_node(fields: Fields) -> bool:
 
 
 def _agent(fields: Fields) -> bytes:
-    return fields.get(b"user-agent", b"").lower()
+    return bytes.lower(fields.get(b"user-agent", b""))
