@@ -95,7 +95,8 @@ def test_multi_get(run, open_api) -> None:
                 {"Url": None},
                 {"Url": url, "Query": "?&id=users/2", "Headers": {"If-None-Match": '"404 Response"'}},
             ]
-            answer = await api.json("POST", "/databases/db/multi_get", {"Requests": requests})
+            dotnet = {"raven_client_version": "7.2.7.72051"}  # It accepts a 304 for a missing document.
+            answer = await api.json("POST", "/databases/db/multi_get", {"Requests": requests}, **dotnet)
             results = answer["Results"]
             expected = [200, 404, 304, 200, 200, 400, 200, 200, 400, 400, 400, 400, 304]
             assert [r["StatusCode"] for r in results] == expected
