@@ -5,8 +5,8 @@ that the program has given, and then at those that an earlier run has stored in 
 while all the nodes that it names are down. If the database does not exist and the options allow it, `Discovery` creates
 it.
 
-Addresses are reused, and an unrelated cluster can have a database of the same name. So every request names the cluster
-that it is meant for, and an open database never moves to another one.
+Addresses and names are reused: an unrelated cluster can have a database of the same name, and a deleted database can
+have a successor. So every request names the cluster and the database that were opened, and never reaches another one.
 """
 
 from __future__ import annotations
@@ -64,6 +64,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     is_multi_master: bool = False
     is_converting: bool = False  # The multi-master database is about to be strong.
     cluster_id: str = ""
+    database_identity: str = ""
 
     @property
     def is_strong(self) -> bool:
@@ -115,7 +116,9 @@ class Discovery:
         self._cache = _cache_file(given, name, options)
         # The addresses that have accepted a request of `first`, but have not responded in time.
         self._slow_addresses: list[Address] = []
-        self.cluster_id = ""  # of the topology that the router follows; empty until a node has told it
+        # The ids of what `first` has found. They are empty until then, and if the server is RavenDB.
+        self.cluster_id = ""
+        self._database_id = ""
         self.tls = tls_for(given, options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
@@ -193,18 +196,24 @@ class Discovery:
                 raise reply.error()
             if not reply.json()["IsEncrypted"]:
                 raise WrongKey(f"the database '{self._name}' is not encrypted, but a key was given")
+        self.cluster_id = topology.cluster_id
+        self._database_id = topology.database_identity
         return topology
+
+    def create_node(self, address: Address) -> Node:
+        """Return a node whose requests reach only the database that `first` has found."""
+        return Node(address, self.tls, self.cluster_id, self._database_id)
 
     def again(self, silent: set[str], reasons: list[str]) -> Topology | None:
         """Ask the given addresses other than `silent` for the topology, after all known nodes have failed.
 
-        Return None if none of them has the database in the present cluster. Their refusals are added to `reasons`.
+        Return None if none of them has the database that was opened. Their refusals are added to `reasons`.
         """
         for address in self._given:
             if str(address) in silent:
                 continue
             try:
-                return self.ask(Node(address, self.tls, self.cluster_id))
+                return self.ask(self.create_node(address))
             except DatabaseDoesNotExist as refusal:
                 reasons.append(f"{address} says: {refusal}")
             except NoAnswer:
@@ -216,7 +225,7 @@ class Discovery:
         return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
 
     def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
-        path = with_query("/topology", name=self._name, shards="true", cluster="true")
+        path = with_query("/topology", name=self._name, shards="true", cluster="true", identity="true")
         reply = node.send(Call("GET", path), timeout_ms)
         if "database-missing" in reply.fields:
             refusal = reply.error()

@@ -21,7 +21,7 @@ from pynori.api.cancellation import current_cancellation
 from pynori.client.hello import BUILD_PATH, check_build, check_response, is_of_server
 from pynori.documents.wire import CLUSTER_FIELD, LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, ProtocolMismatch, PynoriError, code_of_wire_name, error_of_code
-from pynori.protocol.fields import CLUSTER_SUFFIX, HELLO, HELLO_FIELD, HELLO_KEY
+from pynori.protocol.fields import HELLO, HELLO_FIELD, HELLO_KEY, join_identity
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
@@ -110,9 +110,13 @@ class OtherProtocol(NoAnswer):
 class Node:
     """A server node with its idle connections. Any thread may send requests to it."""
 
-    def __init__(self, address: Address, tls: ClientTls | None = None, cluster_id: str = "") -> None:
+    def __init__(
+        self, address: Address, tls: ClientTls | None = None, cluster_id: str = "", database_id: str = ""
+    ) -> None:
+        """With these ids, a server refuses each request that would reach another cluster or another database."""
         self.url = str(address)
-        self.cluster_id = cluster_id  # A server of another cluster refuses the requests. "": none does.
+        self.cluster_id = cluster_id
+        self.identity = join_identity(cluster_id, database_id)
         self.has_failed = False
         self.is_member = True  # it is a full member of the database's group
         self.answer_ms = 0.0  # the moving average of the probes' response times
@@ -158,8 +162,8 @@ class Node:
 
     def _send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None, is_watched: bool) -> Reply:
         fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED, HELLO_FIELD: HELLO}
-        if self.cluster_id:
-            fields[CLUSTER_FIELD] = self.cluster_id + CLUSTER_SUFFIX
+        if self.identity:
+            fields[CLUSTER_FIELD] = self.identity
         if call.body is not None:
             fields[LITERAL_IDS_FIELD] = "true"
         connection = self._connection(timeout_ms)

@@ -306,14 +306,12 @@ class Router:
         with self._lock:
             if topology.etag < self._strong_etag:
                 return
-            self._discovery.cluster_id = self._discovery.cluster_id or topology.cluster_id
             known_nodes = {node.url: node for node in self.nodes}
             nodes = []
             for listed_node in topology.nodes:
                 address = Address.parse(listed_node.url)
-                nodes.append(known_nodes.get(str(address)) or Node(address, self._discovery.tls))
+                nodes.append(known_nodes.get(str(address)) or self._discovery.create_node(address))
                 nodes[-1].is_member = listed_node.server_role == "Member"
-                nodes[-1].cluster_id = self._discovery.cluster_id
             self.nodes, self._topology_etag = nodes, topology.etag
             self.etag_fields = {**self.etag_fields, _TOPOLOGY_FIELD: str(topology.etag)}
             self.is_strong = topology.is_strong or bool(topology.shards)

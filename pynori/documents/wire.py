@@ -23,7 +23,7 @@ READ_CONSISTENCY_FIELD = "Pynori-Read-Consistency"  # "stale" lets a member of a
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 # If a query has this header field, so has its response, with a value that is equal for queries of the same documents.
 STAMP_FIELD = "Pynori-Snapshot-Stamp"
-# The id of the cluster that a request is meant for. A node of another cluster acts as if it lacked the database.
+# The cluster and the database that a request is meant for. A node with others acts as if it lacked the database.
 CLUSTER_FIELD = "Pynori-Cluster"
 ALLOW_STALE = "__allowStale"  # the parameter that stands for `AllowStale`, which RavenDB's clients cannot send
 SHARD_CONTEXT = "__shardContext"  # the parameter that limits a query to the shards of some ids

@@ -99,12 +99,17 @@ The Studio does this for every change.
 - GET and queries ignore the key. Within a `multi_get`, each write needs its own.
 - The audit log has a line for each repetition too.
 
-## Keeping to one cluster
+## Keeping to one cluster and one database
 
 An address can pass to another cluster, which may have a database of the same name.
 `GET /topology?name=NAME&cluster=true` returns the id of a node's cluster as `ClusterId`. Send that id in the header
 `Pynori-Cluster`, and a node of any other cluster responds as if the database did not exist. `pynori.open` does so.
-Re-forming a cluster changes its id. The server ignores a slash after the id, and what follows it.
+Re-forming a cluster changes its id.
+
+A name can pass to another database too. With `identity=true`, the same route returns the id of the database as
+`DatabaseIdentity`. Append a slash and that id to the header, and a later database of the name responds in the same way.
+A database keeps its id through failovers, added and moved copies, conversions and changes of its shards. Every creation
+draws a new id, also a restore and one that takes over kept files.
 
 ## The protocol number
 

@@ -7,12 +7,14 @@ Other programs send no such field, and are served.
 A cluster's id, as clients compare it, changes when the cluster is re-formed: it is the id of its *origin*, which the
 nodes use among each other, with a random mark of the last re-formation.
 
-The client also appends the number to the id of the cluster for which the request is meant. A server that compares no
-numbers takes that for the id of another cluster, and so refuses the request too.
+A client of a database names what it has opened by an *identity*: the id of the cluster, a slash, and the id of the
+database. A client of the key-value service puts the protocol number after the slash. A server that compares no numbers
+takes either for the id of another cluster, and so refuses the request too.
 """
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from pynori.protocol.hello import PROTOCOL, RELEASE, require_same_protocol
@@ -23,6 +25,7 @@ HELLO: Final = f"{PROTOCOL} {RELEASE}"  # the value of the field
 CLUSTER_SUFFIX: Final = f"/{PROTOCOL}"
 _DIGITS_MAX: Final = 9
 _BEFORE_MARK: Final = "+"
+_IDENTITIES_MAX: Final = 256  # that are kept in their split form, because each request has one
 
 
 def require_same_hello(hello: str, *, peer: str, this: str) -> None:
@@ -35,6 +38,18 @@ def require_same_hello(hello: str, *, peer: str, this: str) -> None:
 def cluster_id_in(value: bytes) -> bytes:
     """Return the id in the value of the field that names a cluster."""
     return value.partition(b"/")[0]
+
+
+def join_identity(cluster_id: str, database_id: str) -> str:
+    """Return the identity of a database, or "" if its server has not told the id of its cluster."""
+    return f"{cluster_id}/{database_id}" if cluster_id else ""
+
+
+@lru_cache(maxsize=_IDENTITIES_MAX)
+def split_identity(identity: bytes) -> tuple[str, str]:
+    """Return the ids of the cluster and of the database in an identity. The second is "" if any database will do."""
+    cluster_id, _, database_id = identity.decode("latin-1").partition("/")
+    return cluster_id, database_id
 
 
 def reformed_id(origin: str, mark: str) -> str:

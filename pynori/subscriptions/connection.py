@@ -60,6 +60,7 @@ class Header(msgspec.Struct, rename="pascal"):
     operation: str
     database_name: str | None = None
     operation_version: int = 0
+    identity: str = ""  # of the database that a Python worker has opened
 
 
 class Options(msgspec.Struct, rename="pascal"):
@@ -107,7 +108,8 @@ class WorkerConnection(asyncio.Protocol):
     """The connection of one subscription worker.
 
     `admit` raises Forbidden unless the client may read a database. It returns a function that raises Forbidden unless
-    the client may consume a subscription. `find` returns that database's subscriptions.
+    the client may consume a subscription. `find` returns that database's subscriptions. `require_identity` gets a
+    worker's identity and the name of its database, and raises DatabaseDoesNotExist if another database has that name.
     """
 
     _transport: asyncio.Transport
@@ -115,10 +117,15 @@ class WorkerConnection(asyncio.Protocol):
     _check_consumer: Callable[[Entry], None]
 
     def __init__(
-        self, admit: Callable[[str], Callable[[Entry], None]], find: Callable[[str], Awaitable[Served]]
+        self,
+        admit: Callable[[str], Callable[[Entry], None]],
+        find: Callable[[str], Awaitable[Served]],
+        require_identity: Callable[[str, str], None] = lambda identity, name: None,
     ) -> None:
         self.on_lost: Callable[[], None] = lambda: None
         self._admit_client, self._find = admit, find
+        self._require_identity = require_identity
+        self._identity = ""
         self._loop = asyncio.get_running_loop()
         self._received = b""
         self._arrived = asyncio.Event()
@@ -264,6 +271,7 @@ class WorkerConnection(asyncio.Protocol):
                 break
             if header.operation_version in VERSIONS:
                 self._respond("Ok", header.operation_version)
+                self._identity = header.identity
                 return header.database_name
             offered_version = next((version for version in VERSIONS if version < header.operation_version), -1)
             self._respond("TcpVersionMismatch", offered_version, f"the supported versions are {VERSIONS}")
@@ -292,6 +300,7 @@ class WorkerConnection(asyncio.Protocol):
         )
 
         def authorize() -> None:
+            self._require_identity(self._identity, subscriptions.database_name)
             if (entry := subscriptions.entry_of(options.subscription_name)) is None:
                 return
             self._check_consumer(entry)

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori.http.core.access import Permission
+from pynori.http.core.binding import require_identity
 from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, Route, one_spelling
 from pynori.http.core.response import Response
@@ -32,4 +33,5 @@ def worker_protocol(connection: Connection) -> WorkerConnection:
         connection.upgraded = request
         return ConsumerCheck(request)
 
-    return WorkerConnection(admit, partial(find_subscriptions, listener.server))
+    server = listener.server
+    return WorkerConnection(admit, partial(find_subscriptions, server), partial(require_identity, server.state))

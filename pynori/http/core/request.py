@@ -3,6 +3,7 @@
 `Route.call` is the only way to a handler. A connection calls it for each request, and a multi-get for each request
 inside it. It checks the caller's permission and writes the audit log. It also deals with these cases:
 
+- A request may name the cluster and the database that it is meant for, and then reaches no other (`binding.py`).
 - A client may have a later topology of a strong database than this node. The node then has to catch up first.
 - A write with an idempotency key reaches its handler only the first time.
 - A request for a sharded database goes to the route's sharding rule first.
@@ -60,6 +61,7 @@ from pynori.errors import (
     PynoriError,
     Unavailable,
 )
+from pynori.http.core import binding
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
@@ -70,7 +72,6 @@ from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
-from pynori.protocol.fields import cluster_id_in, explain_reformation
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -193,8 +194,8 @@ class Route:
         hello = request.fields.get(HELLO_NAME)
         if hello != OWN_HELLO and (hello is not None or END_MARK_NAME in request.fields):
             check_client(request.method, request.path, request.fields)
-        if CLUSTER in request.fields:
-            _refuse_other_cluster(request)
+        if CLUSTER in request.fields and (name := _bound_name(request)):
+            binding.require_cluster(request.listener.server.state, request.fields[CLUSTER], name)
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
         if request.listener.is_held():
@@ -214,6 +215,8 @@ class Route:
         return await settle(self._dispatch(request))
 
     def _dispatch(self, request: Request) -> Reply:
+        if _is_for_other_database(request):
+            return self._call_if_behind(request)
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
         if request.listener.sharded and not request.is_routed and (reply := self._orchestrate(request)) is not None:
@@ -228,6 +231,14 @@ class Route:
             return self._run_by_rule(request, run)
         return run(request)
 
+    async def _call_if_behind(self, request: Request) -> Answer:
+        """Refuse a request for another database of its name, unless this node has yet to hear of that one."""
+        name = _bound_name(request)
+        request.require(Permission.READ, database_name=name)  # The refusal tells that the name is in use.
+        await request.server.databases.catch_up(name)
+        _refuse_other_database(request)
+        return await settle(self._dispatch(request))
+
     async def _call_caught_up(self, request: Request) -> Answer:
         """Serve a request once this node has the topology that its client has seen."""
         state = request.server.state
@@ -236,6 +247,7 @@ class Route:
             await state.driver.read_barrier()
         except PynoriError as error:
             raise Unavailable(f"{refusal}, and cannot catch up: {error.message}") from error
+        _refuse_other_database(request)
         if _is_client_ahead(request):
             raise Unavailable(f"{refusal}. If its cluster was restored or replaced on purpose, restart the client.")
         return await settle(self.call(request, is_admitted=True))
@@ -372,6 +384,7 @@ class Route:
 
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
         await request.server.databases.loading.load(database_name)
+        _refuse_other_database(request)
         return await settle(self._orchestrate(request) or self._run_by_rule(request, self.handler))
 
     async def _call_again(self, request: Request, refusal: PynoriError | Response, followed: Followed) -> Answer:
@@ -397,15 +410,24 @@ def _database_of(request: Request) -> str:
     return request.text("name") if request.route.path == "/topology" else request.database_name
 
 
-def _refuse_other_cluster(request: Request) -> None:
-    """Raise DatabaseDoesNotExist if a request is meant for a database of another cluster."""
-    wanted_id = cluster_id_in(request.fields[CLUSTER]).decode("latin-1")
-    own_id = request.listener.server.state.cluster_id
-    if wanted_id == own_id:
-        return
-    if name := _database_of(request):
-        reason = "this address now belongs to another cluster. If that has replaced yours, open the database again."
-        raise DatabaseDoesNotExist(name, explain_reformation(wanted_id, own_id, "open the database again") or reason)
+def _bound_name(request: Request) -> str:
+    """Return the name of the database to which the identity in a request applies, or ""."""
+    if request.database_name or request.route.path not in ("/topology", "/databases"):
+        return request.database_name
+    return one_spelling(request.text("name"))
+
+
+def _is_for_other_database(request: Request) -> bool:
+    """Return whether a request names another database than the one that this node knows by its name."""
+    identity = request.fields.get(CLUSTER)
+    state = request.listener.server.state
+    return identity is not None and binding.is_other_database(state, identity, _bound_name(request))
+
+
+def _refuse_other_database(request: Request) -> None:
+    """Raise DatabaseDoesNotExist if `_is_for_other_database`. A name may pass on whenever a request waits."""
+    if _is_for_other_database(request):
+        raise binding.replaced_error(_bound_name(request))
 
 
 def _is_client_ahead(request: Request) -> bool:
@@ -618,6 +640,8 @@ class Request(RequestBase):
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
         server = self.listener.server
         opened = server.databases.find(self.database_name)
+        if (identity := self.fields.get(CLUSTER)) is not None and binding.is_other_id(identity, opened.values_id):
+            raise binding.replaced_error(self.database_name)  # The handler has waited since `Route.call`.
         if self.route.operation:  # requests such as statistics do not mark the database as active for the scheduler
             server.turns.note(opened.database.id)
         return opened

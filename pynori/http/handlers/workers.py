@@ -7,6 +7,7 @@ from functools import partial
 
 from pynori import limits
 from pynori.errors import Forbidden, Overloaded
+from pynori.http.core.binding import require_identity
 from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, Upgrade, field
@@ -45,7 +46,10 @@ class _UpgradedWorker(WorkerConnection):
     """A worker that may use only the database for which its request was admitted."""
 
     def __init__(self, request: Request, workers: set[asyncio.Protocol]) -> None:
-        super().__init__(self._require_own_database, partial(find_subscriptions, request.server))
+        server = request.server
+        super().__init__(
+            self._require_own_database, partial(find_subscriptions, server), partial(require_identity, server.state)
+        )
         self._database_name = request.database_name
         self._request = request
         self._workers = workers

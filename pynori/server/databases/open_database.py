@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import OWN_ID_TAGS, Record, group_id
+from pynori.cluster.model.records import OWN_ID_TAGS, Record, group_id, values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.documents.series.deleted_ranges import DeletedRanges
@@ -84,6 +84,7 @@ class OpenDatabase:
         self.database = database
         self.name: str = record["DatabaseName"]
         self.group_id = group_id(record)  # a later database of the same name has another one
+        self.values_id = values_id(record)  # the same, but shared by all shards of a database
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
         self.woken_ms = self.used_ms  # of the last event other than a request that calls for checks
         self.may_rest = False  # See `polls.py`.
