@@ -44,7 +44,7 @@ def replace(server, name, kind, keeps_files=False):
 
 
 def refused():
-    return pytest.raises(DatabaseDoesNotExist, match="another one has its name. Open the database again")
+    return pytest.raises(DatabaseDoesNotExist, match=r"another one has its name\. Open the database again")
 
 
 def identity_of(server, name):

@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from pynori.cluster.model import database_topology, strong
+from pynori.errors import OperationFailed, Unavailable
 from pynori.server.sharding import kept_folders
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.cluster.test_checked_transactions import GOLDEN
@@ -112,7 +113,10 @@ def test_a_node_that_hangs_holds_up_only_the_database_whose_files_it_has_kept(tm
 def test_members_wait_although_the_proposer_knew_of_no_kept_files(tmp_path):
     async def steps(cluster):
         _, b, _ = await keep_files_on_a(cluster)
-        await b.state.records.create({"DatabaseName": "db"}, 3)
+        with pytest.raises(OperationFailed, match="a strong one with several copies cannot merge"):
+            await b.state.records.create({"DatabaseName": "db"}, 3)
+        assert not b.state.records.has("db") and b.state.files.kept_on("db")
+        await b.state.records.create({"DatabaseName": "db", "Settings": EVENTUAL}, 3)
         assert not b.state.records.topology("db").is_founder("B")
 
     run(tmp_path, steps)
@@ -205,6 +209,26 @@ def test_the_note_outlives_a_database_on_other_nodes_until_its_node_gets_an_inst
         assert b.state.files.kept_on("db").keys() == {"A"}
         await b.server.databases.add_instance("db", "A", None)
         assert not b.state.files.kept_on("db")
+
+    run(tmp_path, steps)
+
+
+def test_an_added_instance_is_not_taken_for_kept_files_after_a_restart(tmp_path, monkeypatch):
+    async def stay_silent(name):
+        raise Unavailable("the cluster has no leader")
+
+    async def steps(cluster):
+        a, b, _ = await keep_files_on_a(cluster)
+        await create(b, "B", Settings=EVENTUAL)
+        await b.server.databases.set_disabled("db", False)
+        monkeypatch.setattr(a.state.files, "made", stay_silent)
+        await b.state.records.change_topology("db", lambda group: database_topology.add(group, "A"))
+        await until(lambda: opened_on(a))
+        await cluster.stop(a)
+        cluster.nodes.append(await a.start())
+        await until(lambda: opened_on(a) and not a.state.files.kept_on("db"))
+        assert opened_on(a).database.get("users/1") is None
+        assert len(list(a.server.databases.files.path("db").parent.glob("db.*.old"))) == 1
 
     run(tmp_path, steps)
 

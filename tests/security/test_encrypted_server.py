@@ -333,6 +333,33 @@ def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any])
 
 
 @pytest.mark.usefixtures("one_megabyte")
+def test_kept_files_are_taken_over_with_their_key(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """The nodes compare encrypted folders, and no copy of their documents is ever made in the clear."""
+    data = settings["data_dir"]
+    creation = "/admin/databases?name=Vault&replicationFactor=3"
+
+    def has_note(node: SecuredServer) -> bool:
+        opened, _ = node.server.databases.look_up("vault")
+        return opened is not None and opened.database.options.key == KEY and opened.database.get("notes/1") is not None
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            a, b, c = [
+                await stack.enter_async_context(secured_server(certificates, **{**settings, "data_dir": data / tag}))
+                for tag in "ABC"
+            ]
+            await a.server.nodes.add(b.url, "B", is_watcher=False)
+            await a.server.nodes.add(c.url, "C", is_watcher=False)
+            await create(a, factor=2, Topology={"Members": ["A", "B"]})
+            await ok(a, "DELETE", "/admin/databases", {"DatabaseNames": ["Vault"]})
+            await refused(c, "are encrypted", "PUT", creation, {})
+            await ok(c, "PUT", creation, {"Encrypted": True})
+            await until(lambda: all(map(has_note, (a, b, c))))
+        assert files_with(data) == [] and files_with(data, *SECRETS) == []
+
+    asyncio.run(run())
+
+
 def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certificates, settings: dict[str, Any]) -> None:
     """Another database is served meanwhile. Afterwards it takes writes, and its index goes on."""
     folder = settings["data_dir"] / "Databases" / "Vault"

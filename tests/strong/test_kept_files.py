@@ -5,6 +5,8 @@ import shutil
 
 import pytest
 
+import pynori
+from pynori.errors import OperationFailed
 from tests.servers import stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
@@ -180,3 +182,57 @@ def test_folders_with_different_writes_are_merged_only_on_request(cluster):
         create(first, "Forked")
     create(first, "Forked", "AB", Settings=eventual)
     wait_until(lambda: all(read(first, "Forked", id).status == 200 for id in ("things/a", "things/b")))
+
+
+@pytest.mark.parametrize("origin", ["Same", "Earlier"])
+def test_an_added_multi_master_instance_does_not_merge_kept_files(cluster, origin):
+    first, _, keeper = cluster.nodes
+    eventual = {"Replication.Consistency": "Eventual"}
+    create(first, origin, "AC", Settings=eventual)
+    assert write(keeper, origin, "things/secret").status == 201
+    delete(first, origin, keeps_files=True, FromNodes=["C"])
+    if origin == "Earlier":
+        delete(first, origin, keeps_files=False)
+        create(first, origin, "A", Settings=eventual)
+    Endpoint(first.url).ask("DELETE", f"/databases/{origin}/docs", id="things/secret")
+    run_command("database", "add-node", origin, "C", "--url", first.url)
+    wait_until(lambda: write(keeper, origin, "things/later").status == 201)
+    wait_until(lambda: read(first, origin, "things/later").status == 200)
+    assert [read(node, origin, "things/secret").status for node in (first, keeper)] == [404, 404]
+    assert len(list((keeper.directory / "Databases").glob(f"{origin}.*.old"))) == 1
+
+
+def test_a_folder_that_cannot_be_read_is_not_passed_over(cluster, tmp_path):
+    first, second, _ = cluster.nodes
+    create(first, "Unreadable", "AB")
+    assert write(first, "Unreadable").status == 201
+    delete(second, "Unreadable", keeps_files=True)
+    folder = second.directory / "Databases" / "Unreadable"
+    shutil.copytree(folder, tmp_path / "intact")
+    for path in folder.rglob("*"):
+        if path.is_file():
+            path.write_bytes(b"damaged")
+    with pytest.raises(Refused, match="node B cannot read the kept files"):
+        create(first, "Unreadable")
+    assert Endpoint(first.url).ask("GET", "/databases", name="Unreadable") is None
+
+    shutil.rmtree(folder)
+    shutil.copytree(tmp_path / "intact", folder)
+    create(first, "Unreadable")
+    wait_until(lambda: read(first, "Unreadable", "things/1").status == 200)
+
+
+def test_opening_advises_a_take_over_only_if_that_is_possible(cluster):
+    first, _, _ = cluster.nodes
+    create(first, "Advised", "AC")
+    delete(first, "Advised", keeps_files=True)
+    with pytest.raises(OperationFailed, match=r"its files on node A, C.*pynori database create Advised"):
+        pynori.open(f"{first.url}/Advised")
+    run_command("database", "create", "Advised", "--url", first.url)
+
+    create(first, "Unadvised", "AC")
+    delete(first, "Unadvised", keeps_files=True, FromNodes=["C"])
+    delete(first, "Unadvised", keeps_files=False)
+    with pytest.raises(OperationFailed, match="outdated files on node C") as refusal:
+        pynori.open(f"{first.url}/Unadvised")
+    assert "database create" not in str(refusal.value)

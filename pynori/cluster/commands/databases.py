@@ -33,7 +33,7 @@ from pynori.cluster.model import database_topology, sharding, strong, topology
 from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances, values_id
-from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
+from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
 from pynori.letters import to_lower
 
 # ---------------------------------------------------------------- create
@@ -43,7 +43,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     """Create a database, and choose its nodes.
 
     fields: record, whose members are the nodes that the client has named; factor, candidates and away, which are the
-    arguments of `database_topology.place`; holders and outdates_kept_files, which may be missing (`kept_files.py`).
+    arguments of `database_topology.place`; holders, which may be missing (`kept_files.py`).
     """
     record = backups.with_server_wide(view, new_record(view, fields))
     asked = Topology.of_record(record)
@@ -53,8 +53,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     members = database_topology.place(fields["factor"], asked.members, candidates, fields["away"], others)
     placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
     placed = kept_files.with_late_joiners(view, record["DatabaseName"], placed, fields.get("holders", ()))
-    if fields.get("outdates_kept_files"):
-        kept_files.outdate_others(view, record["DatabaseName"], members, fields.get("holders", ()), index)
+    kept_files.outdate_others(view, record["DatabaseName"], members, fields.get("holders", ()), index)
     kept_files.forget(view, record["DatabaseName"], members)
     view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", to_lower(record["DatabaseName"]), {"nodes": members})
@@ -63,15 +62,30 @@ def create(view: View, fields: Fields, index: int) -> None:
 def create_strong(view: View, fields: Fields, index: int) -> None:
     """Create a database as `create` does, with a sequence of commits that starts empty (version 3).
 
-    One that may take over kept files gets no sequence. It is converted, with their documents.
+    One that may take over kept files gets no sequence. It is converted, with their documents. Raises OperationFailed if
+    it has several instances then, since its proposer has not known of those files.
     """
+    if create_strong_if_empty(view, fields, index):
+        return
+    name = fields["record"]["DatabaseName"]
+    if len(instances(view.record(name))) > 1:
+        raise OperationFailed(
+            f"a deleted database '{name}' has kept files, which a strong one with several copies cannot merge. "
+            "Try again."
+        )
+
+
+def create_strong_if_empty(view: View, fields: Fields, index: int) -> bool:
+    """Create a database, give it a sequence if none of its nodes may have kept files, and return whether none has."""
     name = fields["record"]["DatabaseName"]
     holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
     create(view, fields, index)
-    if holders.isdisjoint(instances(view.record(name))):
-        record = view.record(name)
-        founded = database_topology.with_added(Topology.of_record(record), [])  # No instance has earlier files.
-        strong_groups.begin_sequence(view, database_topology.in_record(record, founded), (), index)
+    record = view.record(name)
+    if not holders.isdisjoint(instances(record)):
+        return False
+    founded = database_topology.with_added(Topology.of_record(record), [])  # No instance has earlier files.
+    strong_groups.begin_sequence(view, database_topology.in_record(record, founded), (), index)
+    return True
 
 
 def new_record(view: View, fields: Fields) -> Record:
@@ -178,7 +192,6 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
     if added:
         instance_files.note_unmade(view, record, added)
-        kept_files.forget(view, record["DatabaseName"], added)
     released = indexes.release_nodes(record, changed.members, index)
     view.put_record(with_stamped(released, changed, index), index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))
@@ -187,14 +200,15 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 # ---------------------------------------------------------------- delete
 
 
-def delete(view: View, fields: Fields, index: int) -> bool:
+def delete(view: View, fields: Fields, index: int, outdates_kept_files: bool = True) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
-    keeps_permissions, notes_kept_files and outdates_kept_files, which may be missing.
+    notes_kept_files, keeps_permissions and group, which may be missing. `keeps_permissions` marks the rollback of a
+    creation, which has written nothing and so outdates no kept files. With `group`, no other database is deleted.
     """
     record = view.get("records", to_lower(fields["name"]))
-    if record is None:
+    if record is None or fields.get("group") not in (None, group_id(record)):
         return False
     all_nodes = instances(record)
     nodes = all_nodes if fields["nodes"] is None else [tag for tag in all_nodes if tag in fields["nodes"]]
@@ -202,9 +216,9 @@ def delete(view: View, fields: Fields, index: int) -> bool:
         return False
     held_names.hold(view, record, nodes, index)
     if len(nodes) == len(all_nodes):
-        if fields.get("outdates_kept_files"):
+        if outdates_kept_files and not fields.get("keeps_permissions"):
             kept_files.outdate(view, sharding.plain_name(record["DatabaseName"]))
-            if not fields["hard"] and not sharding.is_numbered(record):
+            if fields.get("notes_kept_files") and not fields["hard"] and not sharding.is_numbered(record):
                 unmade = instance_files.unmade(view.get("creating", to_lower(fields["name"])))
                 kept_files.note_copies(view, record, [tag for tag in nodes if tag not in unmade])
         forget_database(view, record, fields.get("keeps_permissions", False))
@@ -218,7 +232,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
         instance_files.note_unremoved(view, record, removed, index, {})
     if fields.get("notes_kept_files"):
         keepers = [tag for tag in nodes if not fields["hard"] or tag in fields["spared"]]
-        kept_files.note(view, record, keepers, index, fields, is_partial=len(nodes) < len(all_nodes))
+        kept_files.note(view, record, keepers, index, is_partial=len(nodes) < len(all_nodes))
     return True
 
 

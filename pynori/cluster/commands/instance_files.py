@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from pynori.cluster.commands import kept_files
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import group_id
 from pynori.cluster.model.strong import is_strong
@@ -42,6 +43,7 @@ def instance_made(view: View, fields: Fields, index: int) -> None:
     record = view.get("records", to_lower(fields["name"]))
     if record is not None and group_id(record) == fields["group"]:
         forget_unmade(view, record, [fields["node"]])
+        kept_files.forget(view, record["DatabaseName"], [fields["node"]])
 
 
 def instance_removed(view: View, fields: Fields, index: int) -> None:

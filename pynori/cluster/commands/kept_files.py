@@ -3,7 +3,8 @@
 A new database of that name takes over those files, so its other instances have yet to be filled. The note lets the
 cluster know that even while the nodes with the files are down.
 
-A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database.
+A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database,
+or that have yet to make the files of one which was added later. Such a node puts the kept files aside.
 The index is negated once the files are *outdated*: a database of that name has gone on without them.
 """
 
@@ -21,18 +22,16 @@ PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-s
 COPIES_PREFIX: Final = "kept_copies/"  # likewise, for `note_copies`
 
 
-def note(view: View, record: Record, nodes: Collection[str], index: int, fields: Fields, is_partial: bool) -> None:
+def note(view: View, record: Record, nodes: Collection[str], index: int, is_partial: bool) -> None:
     """Note that the command with this raft index keeps the files of the instances on `nodes`.
 
-    With `outdates_kept_files` in its fields, they are outdated if other instances go on (`is_partial`), and a database
-    that is being divided still counts as unsharded.
+    They are outdated if other instances go on (`is_partial`). A node that is in the note already has not replaced its
+    earlier files, so it keeps its entry. A database that is being divided still counts as unsharded.
     """
-    outdates = fields.get("outdates_kept_files", False)
-    if not nodes or (sharding.is_numbered(record) if outdates else sharding.is_shard(record)):
+    if not nodes or sharding.is_numbered(record):
         return
     name = record["DatabaseName"]
-    deletions = dict.fromkeys(nodes, -index if outdates and is_partial else index)
-    view.put("cluster", PREFIX + name, _deletions(view, name) | deletions)
+    view.put("cluster", PREFIX + name, dict.fromkeys(nodes, -index if is_partial else index) | _deletions(view, name))
 
 
 def outdate(view: View, name: str) -> None:

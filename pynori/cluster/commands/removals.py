@@ -29,7 +29,6 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     - hard: whether the files are removed. If `covered` is a change vector, they are removed only if they hold nothing
       beyond it.
     - notes_kept_files, which may be missing: whether the state remembers files that are not removed.
-    - outdates_kept_files, which may be missing: whether it notes them as outdated.
     - shrinks: whether the replication factor is lowered.
     - reason and at: for the list of decisions that operators see.
 
@@ -46,7 +45,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         covered = {} if fields["covered"] is None else {tag: fields["covered"]}
         instance_files.note_unremoved(view, record, [tag], index, covered)
     elif fields.get("notes_kept_files"):
-        kept_files.note(view, record, [tag], index, fields, is_partial=True)
+        kept_files.note(view, record, [tag], index, is_partial=True)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
 

@@ -59,9 +59,8 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
         deletion = {**fields, "name": name, "nodes": None, "hard": is_hard}
-        if is_being_divided and sharding.is_numbered(record):  # The note of kept files is that of the unsharded copy.
-            deletion["outdates_kept_files"] = False
-        databases.delete(view, deletion, index)
+        # During a division, the note of kept files is that of the unsharded copy.
+        databases.delete(view, deletion, index, not (is_being_divided and sharding.is_numbered(record)))
     if shard_map is not None:
         _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     return names

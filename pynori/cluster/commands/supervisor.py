@@ -22,8 +22,7 @@ def change(view: View, fields: Fields, index: int) -> None:
 
     fields: name; topology; expected_index, the stamp of the topology that it was made from; term; decisions, a list of
     {kind, tag, reason}; at; deleted, the instances whose files are to be removed, each with a change vector. The files
-    stay if they hold anything beyond it. With outdates_kept_files, which may be missing, the files that a removal
-    keeps are noted.
+    stay if they hold anything beyond it. The files that a removal keeps are noted.
 
     Raises: RaftConcurrency, OperationFailed.
     """
@@ -49,10 +48,9 @@ def put_decision(view: View, fields: Fields, changed: Topology, index: int) -> N
     if fields["deleted"]:
         held_names.hold(view, record, fields["deleted"], index)
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
-    if fields.get("outdates_kept_files"):
-        leaving = Topology.of_record(record).leaving
-        keepers = [tag for tag, terms in leaving.items() if terms.keeps_files and tag not in changed.instances]
-        kept_files.note(view, record, keepers, index, fields, is_partial=True)
+    leaving = Topology.of_record(record).leaving
+    keepers = [tag for tag, terms in leaving.items() if terms.keeps_files and tag not in changed.instances]
+    kept_files.note(view, record, keepers, index, is_partial=True)
     note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)
 
 

@@ -151,7 +151,6 @@ class DatabaseRecords:
         added = kept_files.late_joiners(eligible, holders)
         record = database_topology.in_record(record, database_topology.with_added(Topology.of_record(record), added))
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
-        fields["outdates_kept_files"] = True
         if holders:
             fields["holders"] = list(holders)
         version = 3 if strong.is_wanted_with(record, max(replication_factor, len(named))) else 2
@@ -223,7 +222,6 @@ class DatabaseRecords:
             "expected_index": before.stamp,
             "hard": not terms.keeps_files,
             "notes_kept_files": terms.keeps_files,
-            "outdates_kept_files": True,
             "covered": step.covered,
             "shrinks": not terms.keeps_factor,
             "reason": reason,
@@ -233,19 +231,18 @@ class DatabaseRecords:
 
     async def delete(
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,
-        keeps_permissions: bool = False, expected_index: int | None = None,
+        failed_group: str = "", expected_index: int | None = None,
     ) -> tuple[int, bool]:  # fmt: skip
         """Delete a database, or its instances on `nodes`. Return the raft index, and whether there was any.
 
-        With `hard`, each node that is not in `spared` removes its files too (see `InstanceFiles`). With
-        `keeps_permissions`, certificates keep their access to the name, for the next attempt after a failed creation or
-        restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp.
+        With `hard`, each node that is not in `spared` removes its files too (see `InstanceFiles`). `failed_group` is
+        the group of a creation or a restore that has failed. No other database is deleted then, and certificates keep
+        their access to the name, for the next attempt. With `expected_index`, RaftConcurrency is raised unless the
+        topology has that stamp.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
-        if keeps_permissions:
-            fields["keeps_permissions"] = True
-        else:
-            fields["outdates_kept_files"] = True
+        if failed_group:
+            fields |= {"group": failed_group, "keeps_permissions": True}
         # This node spares itself only if it runs in memory, and then it has no files to keep.
         keeps_files = not hard or any(tag != self._replica.node_tag for tag in fields["spared"])
         if keeps_files:

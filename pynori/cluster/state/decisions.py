@@ -23,7 +23,7 @@ class Decisions:
         """
         fields = {
             "name": change.name, "expected_index": change.expected_index, "topology": change.topology.stored,
-            "deleted": change.deleted, "at": at, "term": term, "outdates_kept_files": True,
+            "deleted": change.deleted, "at": at, "term": term,
             "decisions": [
                 {"kind": each.kind, "tag": each.tag, "reason": each.reason}
                 for each in change.decisions

@@ -34,12 +34,10 @@ from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.letters import to_lower
-from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.time.clock import wire_time
 from pynori.server import health
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.base.conditions import ONLINE, Condition
-from pynori.server.databases.databases import CreatedDatabase
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,
     checked_settings,
@@ -49,10 +47,9 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_operators_settings_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
-from pynori.server.sharding import take_over
-from pynori.server.sharding.changes import asks_for_shards, with_default_shards, with_shards
-from pynori.server.sharding.kept_folders import find_holders, kept_shards, refuse_unsharded_folder
+from pynori.server.sharding.changes import with_default_shards
 from pynori.server.sharding.status import shown_record, summary
+from pynori.server.sharding.take_over import Creation
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
@@ -185,22 +182,11 @@ async def create(request: Request) -> Response:
         return json_response(updated, status=201)
     copies = await _choose_replication_factor(request, record)
     record = with_default_shards(record, request.server.settings.default_shard_count)
-    with_files: set[str] = set()
-    has_kept_shards = False
-    if not records.has(name):
-        state, network = request.server.state, request.server.sharding.network
-        if earlier_shards := await kept_shards(state, network, name):
-            record, copies = with_shards(record, earlier_shards), 1
-            has_kept_shards = True
-            with_files = {tag for shard in earlier_shards for tag in shard["Members"]}
-        elif asks_for_shards(record):
-            await refuse_unsharded_folder(state, network, name)
-        if request.flag("empty"):
-            await _refuse_kept_files(request, name, has_kept_shards)
-    if asks_for_shards(record):
-        created = await request.server.sharding.changes.create(record, copies, has_kept_shards)
-    else:
-        created, with_files = await _create_unsharded(request, record, copies)
+    server = request.server
+    creation = Creation(server.databases, server.state, server.sharding.network, server.sharding.changes)
+    created, with_files = await creation.create(
+        record, copies, must_be_empty=request.flag("empty"), lists_kept=request.flag("listkept")
+    )
     return json_response(
         {
             "RaftCommandIndex": created.raft_index,
@@ -211,49 +197,6 @@ async def create(request: Request) -> Response:
         },
         status=201,
     )
-
-
-async def _refuse_kept_files(request: Request, name: str, has_kept_shards: bool) -> None:
-    """Raise OperationFailed if a new database could take over files, which may be outdated and have no unique rules."""
-    state = request.server.state
-    deleting = state.files.deletions(name).keys()  # These nodes may not have heard yet that their files are to go.
-    holders = set(await find_holders(state, request.server.sharding.network, name)) - deleting
-    nodes = sorted(holders.union(state.files.kept_on(name)))
-    if not nodes and not has_kept_shards:
-        return
-    await state.driver.read_barrier()
-    if state.records.has(name) or state.sharded.get(name) is not None:
-        return  # The database exists, perhaps since a moment ago, and the creation says so.
-    where = f"its files on node {', '.join(nodes)}" if nodes else "the folders of its shards"
-    raise OperationFailed(
-        f"database '{name}' does not exist, but an earlier one has left {where}, and those may be outdated. "
-        f"Move them out of the folder Databases, or take them over with: {format_command('database create', name)}"
-    )
-
-
-async def _create_unsharded(request: Request, record: Record, copies: int) -> tuple[CreatedDatabase, set[str]]:
-    """Create a database, and return it with the nodes whose kept files it has taken over."""
-    databases, state, network = request.server.databases, request.server.state, request.server.sharding.network
-    name = record["DatabaseName"]
-    await databases.checked(record)
-    await state.held_names.wait_for_creation(name)  # Now the state has all notes, and the kept files are closed.
-    if state.records.has(name):
-        return await databases.create(record, copies), set()  # which refuses
-    chosen = strong.with_default_setting(typed(record, Settings=OBJECT), request.server.settings.consistency)
-    merges = strong.setting_of(chosen) == strong.EVENTUAL
-    copy_count = max(len(Topology.of_record(record).members), copies)
-    holders: list[str] = []
-    if copy_count > 1 or state.files.kept_on(name) or request.flag("listkept"):
-        is_patient = not merges and (copy_count > 1 or bool(state.files.kept_on(name)))
-        holders = await find_holders(state, network, name, is_patient)
-    take_over.refuse_outdated(state, record, copy_count)
-    if merges:
-        with_files = {*holders, *state.files.kept_on(name)}.difference(state.files.deletions(name))
-        created = await databases.create(record, copies, holders)
-        return created, with_files.intersection(created.topology.instances)
-    if source := await take_over.choose_source(state, network, record, copy_count, holders):
-        return await take_over.create_from(databases, state, record, copy_count, source, holders), {source}
-    return await databases.create(record, copies), set()
 
 
 def addresses(request: Request, tags: list[str]) -> list[str]:

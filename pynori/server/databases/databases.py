@@ -174,18 +174,22 @@ class Databases(OpenDatabases):
 
     # ------------------------------------------------------------ changing
 
-    async def create(
-        self, record: dict[str, Any], replication_factor: int, holders: Sequence[str] = ()
-    ) -> CreatedDatabase:
-        """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName.
+    async def create(self, record: Record, replication_factor: int) -> CreatedDatabase:
+        """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName."""
+        return await self.create_prepared(await self.prepare_creation(record), replication_factor)
 
-        `holders` are the nodes that have said that they have kept files of the database.
-        """
-        record = strong.with_default_setting(await self.checked(record), self.default_consistency)
+    async def prepare_creation(self, given: Record) -> Record:
+        """Return the record for `create_prepared`, once no node serves an earlier database of its name."""
+        record = strong.with_default_setting(await self.checked(given), self.default_consistency)
+        await self._state.held_names.wait_for_creation(record["DatabaseName"])
+        return record
+
+    async def create_prepared(
+        self, record: Record, replication_factor: int, holders: Sequence[str] = ()
+    ) -> CreatedDatabase:
+        """Finish `create`. `holders` are the nodes that have said that they have kept files of the database."""
         name = record["DatabaseName"]
-        copy_count = max(replication_factor, len(Topology.of_record(record).members))
-        refuse_multi_master(record, copy_count)
-        await self._state.held_names.wait_for_creation(name)
+        refuse_multi_master(record, max(replication_factor, len(Topology.of_record(record).members)))
         if not self._state.records.has(name):
             if is_encrypted := bool(record.get("Encrypted")):
                 record = await self.keys.placed(record, replication_factor)
@@ -227,8 +231,7 @@ class Databases(OpenDatabases):
         except BaseException as error:
             # A record must not stay without files. Files that were kept before stay, whatever is wrong with them.
             others = [tag for tag in instances(record) if tag != self._state.node_tag]
-            if self._state.records.has_group(name, group_id(record)):
-                await self._state.records.delete(name, not had_files, spared=others, keeps_permissions=True)
+            await self._state.records.delete(name, not had_files, spared=others, failed_group=group_id(record))
             if isinstance(error, EngineError):
                 raise from_engine(error) from error
             raise
@@ -332,7 +335,7 @@ class Databases(OpenDatabases):
                 now = wire_time(self._clock.now())
                 condition = await raise_last_fence(self._state, self._shard_host.network, shard_map, now)
         raft_index, names = await self._state.sharded.propose(
-            "delete", name=name, hard=hard, spared=[], notes_kept_files=not hard, outdates_kept_files=True, **condition
+            "delete", name=name, hard=hard, spared=[], notes_kept_files=not hard, **condition
         )
         for group_name in names:
             await self._instances.follow(to_lower(group_name))
@@ -563,7 +566,7 @@ class Databases(OpenDatabases):
             with contextlib.suppress(PynoriError, OSError):
                 async with self.turn(key):
                     if self._is_abandoned(key):
-                        await self._state.records.delete(key, hard=True, keeps_permissions=True)
+                        await self._state.records.delete(key, hard=True, failed_group=self._state.records.group_id(key))
                         await self._instances.finish_deletion(key)
 
     def _is_abandoned(self, key: str) -> bool:

@@ -8,6 +8,9 @@ be removed without losing writes.
 A folder is *left over* if it has stayed although nobody has asked for that: at the removal of its node, for unsent
 writes, or in an old copy of the data directory. Only the database that it came from takes it back. Any other one of
 that name puts it aside.
+
+Files that a deletion has kept go only to a new database. An instance that is added later puts them aside too, because
+they may have documents whose deletion no member remembers.
 """
 
 from __future__ import annotations
@@ -49,6 +52,9 @@ from pynori.upgrade.steps import run_steps
 
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
+_REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
+
+type KeptStanding = tuple[str, int, int, bool]  # a folder's change vector, epoch, position, and whether it is encrypted
 
 
 class DatabaseFiles:
@@ -153,6 +159,7 @@ class DatabaseFiles:
         if may_make and path is not None and self._is_in_the_way(name) and not _has_served(path, group):
             aside = await self.put_aside(name)
             log.warn("databases", f"the folder of {name} was left over from another database, and is {aside}", db=name)
+        successor_mark = await self._put_kept_aside(name, path) if may_make and path is not None else None
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
         if path is not None and (filesystem.exists(path) or not may_create):
@@ -166,10 +173,26 @@ class DatabaseFiles:
                 await begin_recovery(database)
             if path is not None:
                 await self.copies.mark(name, group, path)
+            if successor_mark is not None:
+                await asyncio.to_thread(_create_mark, successor_mark)
         except BaseException:
             await database.close()
             raise
         return database
+
+    async def _put_kept_aside(self, name: str, path: Path) -> Path | None:
+        """Make room for an added instance where a deletion has kept files. Return the mark for its new folder, if any.
+
+        The mark tells the two folders apart if the node restarts before the cluster has heard of the new one.
+        """
+        deletion = self._state.files.kept_on(name).get(self._state.node_tag)
+        if deletion is None:
+            return None
+        mark = path / f"{_REPLACES}{abs(deletion)}"
+        if filesystem.exists(path) and not filesystem.exists(mark):
+            aside = await self.put_aside(name)
+            log.warn("databases", f"the kept files of {name} are outdated, and are now {aside}", db=name)
+        return mark
 
     async def _open(self, name: str, path: Path) -> Database:
         if not filesystem.exists(path):
@@ -266,35 +289,41 @@ class DatabaseFiles:
             return "", False
         records = self._state.records
         sequence = strong.sequence_of(records.shared(name)) if records.has(name) else None
-        try:
-            database = await self._open(name, path)
-            try:
-                vector = comparable_vector(database, sequence)
-                last_etag = database.last_etag
-                is_recovering = Lineage(database).is_recovering or has_joined_late(database)
-            finally:
-                await database.close()
-        except (EngineError, PynoriError, OSError) as error:
-            log.warn("databases", f"the closed instance of {name} cannot be read: {error}", db=name)
+
+        def read(database: Database) -> tuple[str, int, bool]:
+            is_recovering = Lineage(database).is_recovering or has_joined_late(database)
+            return comparable_vector(database, sequence), database.last_etag, is_recovering
+
+        if (standing := await self._read_closed(name, path, read)) is None:
             return None, False
+        vector, last_etag, is_recovering = standing
         if sequence is not None:
             return vector, bool(last_etag) and not vector
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         evidence = await asyncio.to_thread(gather_evidence, path, group)
         return vector, is_recovering or assess_files(evidence, last_etag) is FileAge.OLD
 
-    async def read_kept(self, name: str) -> tuple[str, int, int] | None:
-        """Return the change vector, epoch and position of a kept folder, or None if it cannot be read."""
+    async def read_kept(self, name: str) -> KeptStanding | None:
+        """Return what a kept folder has, or None if it cannot be read."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
-            return "", 0, 0
+            return "", 0, 0, False
+
+        def read(database: Database) -> KeptStanding:
+            epoch, position = database.position(EPOCH_POSITION), database.position(STRONG_POSITION)
+            return database.change_vector, epoch, position, database.options.key is not None
+
+        return await self._read_closed(name, path, read)
+
+    async def _read_closed[T](self, name: str, path: Path, read: Callable[[Database], T]) -> T | None:
+        """Open the files of a closed database for one call of `read`. Return None if they cannot be read."""
         try:
             database = await self._open(name, path)
             try:
-                return database.change_vector, database.position(EPOCH_POSITION), database.position(STRONG_POSITION)
+                return read(database)
             finally:
                 await database.close()
         except (EngineError, PynoriError, OSError) as error:
-            log.warn("databases", f"the kept files of {name} cannot be read: {error}", db=name)
+            log.warn("databases", f"the files of {name}, which is closed here, cannot be read: {error}", db=name)
             return None
 
     def has_unsent_writes(self, name: str) -> bool:
@@ -306,12 +335,7 @@ class DatabaseFiles:
         """Mark a folder for `has_unsent_writes`, until it is opened as an instance again. Raises: OSError."""
         path = self.path(name)
         assert path is not None
-
-        def mark() -> None:
-            (path / _UNSENT).touch(0o600)
-            sync_directory(path)
-
-        await asyncio.get_running_loop().run_in_executor(None, mark)
+        await asyncio.to_thread(_create_mark, path / _UNSENT)
 
     async def put_aside(self, name: str) -> Path:
         """Rename the folder of a closed database, so that a new instance does not take it over. Return its new path."""
@@ -350,6 +374,12 @@ class DatabaseFiles:
             self.copies.kept_folders |= {
                 path for path in filesystem.glob(self._directory, "*") if PUT_ASIDE.fullmatch(path.name)
             }
+
+
+def _create_mark(mark: Path) -> None:
+    """Create an empty file durably. This blocks."""
+    mark.touch(0o600)
+    sync_directory(mark.parent)
 
 
 def _has_served(folder: Path, group: str) -> bool:

@@ -17,7 +17,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS
 from pynori.letters import to_lower
-from pynori.upgrade.cluster import consistency, levels, shards
+from pynori.upgrade.cluster import consistency, kept_notes, levels, shards
 
 
 def stored_commands(protocol: int) -> Commands:
@@ -117,7 +117,7 @@ def _begin_resharding(view: View, fields: Fields, index: int) -> list[int]:
 def _apply_with_level(command: Command, view: View, fields: Fields, index: int) -> Any:
     """Apply a command, and note the level that it needed. It holds no name: `notes.holds_in_notes` finds those."""
     earlier_level = levels.level_of(view)
-    result = command.apply(view, fields, index)
+    result = kept_notes.apply_without_outdating(command, view, fields, index)
     view.changes.pop(("cluster", held_names.KEY), None)
     if earlier_level < levels.OF_0_4:
         _forget_spellings(view)
@@ -150,7 +150,7 @@ _OWN_COMMANDS: Final = (
     Command("compare_exchange.void", 1, _void),
     Command("database.create", 1, _create_alone),
     Command("database.create", 2, databases.create),
-    Command("database.create", 3, databases.create_strong),
+    Command("database.create", 3, kept_notes.create_strong),
     Command("database.created", 1, _created_alone),
     Command("database.delete", 1, _delete_alone),
     Command("database.deleted", 1, _deleted_alone),
