@@ -208,6 +208,11 @@ def resume_voting(url: str, dry_run: bool) -> None:
         say("the node is a new server now, and has nothing to do with its former cluster")
         return
     say("the node goes on with the files that it has" if outcome["WasAbstaining"] else "the node was already voting")
+    if names := outcome.get("WaitingDatabases"):
+        say(
+            f"it does not vote in the strong database {', '.join(names)} until it has heard from all other voters. "
+            "If one is lost and a database has no majority, run: pynori database recover"
+        )
     if "Warning" in outcome:
         end(exit_codes.PARTLY_DONE, outcome["Warning"])
 

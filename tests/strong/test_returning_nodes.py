@@ -427,3 +427,25 @@ def test_the_machine_remembers_an_emptied_member_until_an_operator_dismisses_tha
         assert create(node, "Shop").status == 201
     finally:
         stop_all([node, peer])
+
+
+def test_resuming_on_old_directories_names_the_strong_databases_that_still_wait(own_cluster):
+    first, second, absent = own_cluster.nodes
+    assert create(first, "Shop").status == write(first, "Shop").status == 201
+    wait_until(lambda: read(second, "Shop", "things/1").status == 200)
+    assert stop_all(own_cluster.nodes) == [0, 0, 0]
+    copies = [shutil.copytree(node.directory, node.directory.with_suffix(".old")) for node in (first, second)]
+    for node in own_cluster.nodes:
+        node.start()
+    wait_until(lambda: write(first, "Shop", "things/2").status == 201)
+    assert stop_all(own_cluster.nodes) == [0, 0, 0]
+    for node, copy in zip((first, second), copies, strict=True):
+        node.directory = copy
+        node.start()
+    for node in (first, second):
+        output = run_command("cluster", "resume-voting", "--url", node.url)
+        assert "strong database Shop" in output and "pynori database recover" in output
+    wait_until(lambda: "log may be old or lost" in health_of(first))
+    run_command("database", "recover", "Shop", "A", "--url", first.url)
+    assert write(first, "Shop", "things/3").status == 201
+    absent.start()

@@ -184,6 +184,8 @@ async def demote_node(request: Request) -> Response:
 async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
+    # A log on old files may have forgotten votes and commits, so only `database recover` lets it go on alone.
+    waiting_databases = server.strong.list_shared_logs() if server.state.recovery.doubt.suspects_files else []
     was_abstaining = await server.claim.dismiss()
     was_abstaining |= server.strong.host is not None and server.strong.host.is_guarded_after_reboot
     was_abstaining |= server.state.recovery.resume_voting()  # before the shards, which need a cluster with a leader
@@ -194,7 +196,12 @@ async def resume_voting(request: Request) -> Response:
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())
         warning = await server.kv.accept_files()
-    return json_response({"WasAbstaining": was_abstaining} | ({"Warning": warning} if warning else {}))
+    outcome: dict[str, Any] = {"WasAbstaining": was_abstaining}
+    if warning:
+        outcome["Warning"] = warning
+    if waiting_databases:
+        outcome["WaitingDatabases"] = waiting_databases
+    return json_response(outcome)
 
 
 async def reelect(request: Request) -> Response:

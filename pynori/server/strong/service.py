@@ -90,6 +90,13 @@ class StrongService(Service):
         """Connect to the other nodes, now that this one has its address."""
         self._changed.set()
 
+    def list_shared_logs(self) -> list[str]:
+        """Return the names of the databases and shards in whose logs this node votes together with others."""
+        own_id = self._state.driver.node_id
+        records = self._state.tables["records"]
+        shared = (entry for entry in self.table.entries.values() if {own_id} < set(entry["voters"]))
+        return sorted(records[entry["database"]]["DatabaseName"] for entry in shared if entry["database"] in records)
+
     def problems(self) -> list[Problem]:
         if self._failure is not None:
             return [self._failure]
