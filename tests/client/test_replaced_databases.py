@@ -2,14 +2,17 @@
 
 import asyncio
 import json
+import signal
 import socket
+from contextlib import closing
+from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 import pytest
 
 import pynori
 from pynori.errors import DatabaseDoesNotExist, DuplicateValue
-from tests.sharding.databases import EVENTUAL, Endpoint, running_cluster
+from tests.sharding.databases import EVENTUAL, Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
 from tests.waiting import wait_until
 
@@ -165,6 +168,24 @@ def test_a_worker_that_names_an_earlier_database_gets_no_batch(server):
         worker.sendall(json.dumps(header | {"Identity": earlier_identity}).encode() + b'{"SubscriptionName":"all"}')
         received = worker.makefile("rb").read()
     assert b"another one has its name" in received and b"Accepted" not in received
+
+
+def test_a_node_that_has_missed_the_replacement_catches_up_before_it_refuses(cluster, server):
+    lagging = cluster.nodes[2]
+    create(server, "missed", "single")
+    wait_until(lambda: identity_of(Endpoint(lagging.url), "missed"), ignore=(Refused,))
+    address = urlsplit(lagging.url)
+    with closing(HTTPConnection(address.hostname, address.port, timeout=30)) as connection:
+        connection.connect()
+        lagging.process.send_signal(signal.SIGSTOP)
+        try:
+            replace(server, "missed", "single")
+            connection.request(
+                "GET", "/topology?name=missed", headers={"Pynori-Cluster": identity_of(server, "missed")}
+            )
+        finally:
+            lagging.process.send_signal(signal.SIGCONT)
+        assert connection.getresponse().status == 200
 
 
 def test_a_handle_goes_on_through_all_that_leaves_its_database_the_same(server):
