@@ -118,8 +118,8 @@ class ServerBackend(Backend):
         return str(self._send("GET", "/stats").json()["DatabaseId"])
 
     def identity(self) -> str:
-        """Each instance has its own id, and they come and go, so this is the id of the cluster."""
-        return self.router.preferred().cluster_id
+        """Each instance has its own id, and they come and go, so this names the cluster and the database."""
+        return self.router.preferred().identity
 
     def server_url(self) -> str:
         return self.router.preferred().url

@@ -115,7 +115,6 @@ class Node:
     ) -> None:
         """With these ids, a server refuses each request that would reach another cluster or another database."""
         self.url = str(address)
-        self.cluster_id = cluster_id
         self.identity = join_identity(cluster_id, database_id)
         self.has_failed = False
         self.is_member = True  # it is a full member of the database's group

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import pickle
 import signal
 import socket
 from contextlib import closing
@@ -11,7 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import pynori
-from pynori.errors import DatabaseDoesNotExist, DuplicateValue
+from pynori.errors import DatabaseClosed, DatabaseDoesNotExist, DuplicateValue
 from tests.sharding.databases import EVENTUAL, Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
 from tests.waiting import wait_until
@@ -154,6 +155,17 @@ def test_an_asynchronous_handle_is_refused_too(server):
                 await db.get("things/a")
 
     asyncio.run(steps())
+
+
+def test_a_pickled_handle_does_not_open_a_successor(server):
+    url = create(server, "pickled", "single")
+    with pynori.open(url) as db:
+        pickled = pickle.dumps(db)
+    replace(server, "pickled", "single")
+    with pytest.raises(DatabaseClosed, match="different database"):
+        pickle.loads(pickled)
+    with pynori.open(url) as successor, pickle.loads(pickle.dumps(successor)) as loaded:
+        assert loaded.collections() == {}
 
 
 def test_a_worker_that_names_an_earlier_database_gets_no_batch(server):
