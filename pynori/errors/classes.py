@@ -54,6 +54,12 @@ class WrongKey(InvalidArgument):
     code = "wrong_key"
 
 
+class KeyCollision(InvalidArgument):
+    """A write of `pynori.open` has an id that differs only in case from that of a stored document."""
+
+    code = "key_collision"
+
+
 class FileIsDump(InvalidArgument):
     """A file that is imported as a table is the dump of a database."""
 

@@ -27,6 +27,7 @@ from pynori.errors.classes import (
     InternalError,
     InvalidArgument,
     InvalidJson,
+    KeyCollision,
     LimitExceeded,
     OperationFailed,
     Overloaded,
@@ -68,13 +69,14 @@ _FROM_ENGINE: dict[str, type[PynoriError]] = {
 }
 
 
-# By the number with which the command of an extension says why it is refused. A test compares them with the writer's.
+# By the number with which a command says why it is refused. A test compares them with the writer's.
 REFUSALS: dict[int, type[PynoriError]] = {
     1: DocumentDoesNotExist,
     10: CounterOverflow,
     11: AttachmentDoesNotExist,
     12: CounterMoved,
     13: OperationFailed,
+    30: KeyCollision,
 }
 
 

@@ -92,4 +92,5 @@ def test_refusals_keep_the_numbers_of_the_writer() -> None:
         (11, "no_attachment", errors.AttachmentDoesNotExist),
         (12, "counter_moved", errors.CounterMoved),
         (13, "no_revision", errors.OperationFailed),
+        (30, "spelling", errors.KeyCollision),
     ]

@@ -12,8 +12,8 @@ from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport OK, ErrorDetail, error_clear, output_expect
 from pynori_core.documents cimport (
-    BATCH_BYTES_MAX, COMMAND_DELETE, COMMAND_PUT, Batch, CommandParts, batch_room, builder_borrow, builder_return,
-    command_collection, command_dates, command_make,
+    BATCH_BYTES_MAX, COMMAND_DELETE, COMMAND_PUT, COMMAND_SAME_SPELLING, Batch, CommandParts, batch_room,
+    builder_borrow, builder_return, command_collection, command_dates, command_make,
 )
 from pynori_core.encoding cimport (
     JSON_DOCUMENT, JSON_FINITE, JSON_PREFIX, BlittableValue, Builder, blittable_root, blittable_string, json_parse,
@@ -125,6 +125,12 @@ cdef bint field_read(CommandReader* reader, Span name, CommandParts* parts) noex
             return False
         reader.here += size
         parts.body = reader.builders.document.data
+        return True
+    if spells(name, "SameSpelling", 12):
+        if reader.end - reader.here < 4 or memcmp(reader.here, b"true", 4) != 0:
+            return False
+        reader.here += 4
+        parts.flags |= COMMAND_SAME_SPELLING
         return True
     if reader.end - reader.here >= 4 and memcmp(reader.here, b"null", 4) == 0:
         reader.here += 4

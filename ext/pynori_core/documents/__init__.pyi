@@ -59,7 +59,7 @@ class Batch:
     def __len__(self) -> int: ...
     def put(
         self, id: str, body: bytes | bytearray | memoryview, expected_change_vector: str | None = None, *,
-        source_change_vector: str | None = None, exact: bool = False, ticks: int = 0,
+        source_change_vector: str | None = None, exact: bool = False, ticks: int = 0, same_spelling: bool = False,
     ) -> None: ...  # fmt: skip
     def put_value(
         self, id: str, value: Any, expected_change_vector: str | None = None, *, source_change_vector: str | None = None
@@ -67,6 +67,7 @@ class Batch:
     def delete(
         self, id: str, expected_change_vector: str | None = None, *, source_change_vector: str | None = None,
         exact: bool = False, ticks: int = 0, collection: str | None = None, was_missing: bool = False,
+        same_spelling: bool = False,
     ) -> None: ...  # fmt: skip
     def delete_prefix(self, prefix: str) -> None: ...
     def check(self, id: str, expected_change_vector: str) -> None: ...

@@ -39,6 +39,10 @@ cdef enum CommandKind:
 
 cdef enum:
     REFUSAL_NO_DOCUMENT = 1            # ErrorDetail.offset of a COMMAND_EXTEND: a key of pynori.errors.REFUSALS
+    REFUSAL_SPELLING = 30              # of a put with COMMAND_SAME_SPELLING
+    # In the flags of a put or a delete: it applies only to a document whose id is spelt as its own. No row gets this
+    # bit, which is the ItemFlag of a revision there.
+    COMMAND_SAME_SPELLING = 32768
 
 cdef enum Expected:
     EXPECT_ANY = 0                     # do not care

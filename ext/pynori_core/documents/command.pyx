@@ -193,6 +193,8 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     header.exact = <uint8_t>parts.exact
     header.timed = parts.order != NULL and parts.kind in (COMMAND_PUT, COMMAND_DELETE)
     header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED | ITEM_INTERIM)
+    if parts.kind in (COMMAND_PUT, COMMAND_DELETE) and not parts.exact:
+        header.flags |= parts.flags & COMMAND_SAME_SPELLING
     if parts.kind == COMMAND_EXTEND:
         header.flags |= parts.flags & ITEM_RESOLVED
     if parts.exact:
@@ -306,7 +308,7 @@ cdef class Batch:
         self.id_separator.size = <size_t>size
 
     def put(self, str id not None, body not None, str expected_change_vector=None, *,
-            str source_change_vector=None, bint exact=False, uint64_t ticks=0):
+            str source_change_vector=None, bint exact=False, uint64_t ticks=0, bint same_spelling=False):
         """Store a document, given as JSON text.
 
         id: if it ends in "/", a number and the node's tag are appended. If it is empty, a GUID is used.
@@ -316,10 +318,12 @@ cdef class Batch:
         versions that the vector covers, in whichever collection, and meets any other as a replicated version would.
         With ITEM_FROM_CLUSTER in `flags` and without `is_checked`, it replaces them all. If something here has already
         seen the vector, nothing is written. ticks: the time of the agreement, or 0 for the present time.
+        same_spelling: the writer refuses to replace a document whose id differs from this one in case.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
         cdef Py_buffer text            # a memoryview would cost a tenth of a small put
         cdef AgreedOrder agreed
+        cdef size_t start = self.records.size
         agreed.last_modified = ticks
         PyObject_GetBuffer(body, &text, PyBUF_SIMPLE)
         try:
@@ -327,6 +331,8 @@ cdef class Batch:
                           &agreed if exact else NULL)
         finally:
             PyBuffer_Release(&text)
+        if same_spelling and not exact:
+            (<CommandHeader*>(self.records.data + start)).flags |= COMMAND_SAME_SPELLING
 
     cdef int put_text(self, str id, const uint8_t* text, size_t size, str expected, str source,
                       const AgreedOrder* agreed) except -1:
@@ -371,7 +377,8 @@ cdef class Batch:
             builder_return(builder)
 
     def delete(self, str id not None, str expected_change_vector=None, *, str source_change_vector=None,
-               bint exact=False, uint64_t ticks=0, str collection=None, bint was_missing=False):
+               bint exact=False, uint64_t ticks=0, str collection=None, bint was_missing=False,
+               bint same_spelling=False):
         """Replace a document by a tombstone; nothing happens when there is none, unless a change vector is expected.
 
         source_change_vector, exact, ticks: as in put.
@@ -379,6 +386,7 @@ cdef class Batch:
         ITEM_FROM_CLUSTER may go without, and then leaves none. Any other deletion spares a document that is not in it.
         was_missing: the deletion is checked, and its check has found no document. If replication has brought its
         tombstone first, the result then says that nothing was deleted.
+        same_spelling: a document whose id differs from this one in case counts as missing.
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef AgreedOrder agreed
@@ -396,6 +404,8 @@ cdef class Batch:
                  name, <size_t>name_size)
         if was_missing:
             (<CommandHeader*>(self.records.data + start)).exact = EXACT_CHECKED_MISSING
+        if same_spelling and not exact:
+            (<CommandHeader*>(self.records.data + start)).flags |= COMMAND_SAME_SPELLING
 
     def delete_prefix(self, str prefix not None):
         """Delete every document whose id begins with the prefix, in any letter case, when the command is executed.

@@ -200,6 +200,8 @@ cdef object command_exception(const CommandFailure* failure, const uint8_t* comm
     id = decode(command.id, command.header.id_size)
     if command.header.kind == COMMAND_EXTEND or (command.header.kind == COMMAND_CHECK and command.header.body_size):
         exception.refusal = failure.detail.offset
+    elif failure.code == E_INVALID and failure.detail.offset == REFUSAL_SPELLING:
+        exception.refusal = REFUSAL_SPELLING
     elif failure.code == E_INVALID or failure.code == E_TOO_LARGE or command.header.kind == COMMAND_GUARD:
         return exception
     elif failure.code == E_CONFLICT:

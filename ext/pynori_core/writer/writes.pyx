@@ -3,6 +3,7 @@
 A put or delete first makes every check that can refuse it, such as the expected change vector and an unchanged
 collection. Only then does it write, through `document_write` (`owners.pyx`). So a refused command leaves no trace.
 A plain delete that names a collection *spares* a document of another one, with the same result as for a missing one.
+With COMMAND_SAME_SPELLING, it also spares one with another spelling (`spellings.pyx`), and a put over that is refused.
 
 An *exact* command comes from a cluster-wide transaction. Every instance executes it with the same change vector, so
 its result may already have arrived by replication (`overtaken`). It is one of two kinds:
@@ -23,11 +24,11 @@ from pynori_core.base cimport (
     likely, max64, output_append, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_PURGE, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXACT_CHECKED, EXACT_CHECKED_MISSING,
-    EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX,
-    VECTOR_EQUAL, VECTOR_NEWER, Command, Item, PurgeOrder, ResultHeader, VectorEntry, conflict_read, departure_add,
-    departure_find, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set,
-    vector_compare,
+    COMMAND_PURGE, COMMAND_SAME_SPELLING, CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXACT_CHECKED,
+    EXACT_CHECKED_MISSING, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, EXPECT_VECTOR, INDEX_ID, ITEM_FROM_CLUSTER,
+    ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER, Command, Item, PurgeOrder, ResultHeader,
+    VectorEntry, conflict_read, departure_add, departure_find, departures_purge, identifier_key, item_decode,
+    item_vector, position_write, sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -116,6 +117,17 @@ cdef int check_collection(Writer* writer, const Command* command, Subject* subje
     return E_COLLECTION_MISMATCH
 
 
+cdef int check_spelling(Writer* writer, const Command* command, Subject* subject, bint* differs) noexcept nogil:
+    """Set `differs` if the command asks for its own spelling, and the stored document has another one."""
+    differs[0] = False
+    if not command.header.flags & COMMAND_SAME_SPELLING:
+        return OK
+    subject.flags &= ~<uint32_t>COMMAND_SAME_SPELLING
+    if subject.conflicted and command.header.expected == EXPECT_VECTOR:
+        return OK                      # It resolves versions that its author has seen, whose spellings may differ.
+    return spelling_compare(writer, command, subject, differs)
+
+
 # ---- the commands
 
 cdef int vector_next(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
@@ -168,7 +180,11 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
     cdef Subject subject
     cdef uint32_t collection
     cdef int vector_count
+    cdef bint has_other_spelling = False
     cdef int code = subject_start(writer, command, &subject)
+    code = code or check_spelling(writer, command, &subject, &has_other_spelling)
+    if code == OK and unlikely(has_other_spelling):
+        return refuse_spelling(&subject, failure)
     if code == OK and unlikely(is_checked(command)) and subject.found and not has_seen_all(writer, command, &subject):
         return apply_checked(writer, command, &subject, results, failure)
     if code == OK:
@@ -223,7 +239,13 @@ cdef int match_collection(Writer* writer, const Command* command, const Subject*
 cdef int delete(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
     cdef Subject subject
     cdef int vector_count
+    cdef bint has_other_spelling = False
     cdef int code = subject_start(writer, command, &subject)
+    code = code or check_spelling(writer, command, &subject, &has_other_spelling)
+    if code == OK and unlikely(has_other_spelling):
+        subject.exists = False
+        subject.conflicted = False
+        return check_expected(writer, command, &subject, failure) or result_nothing(command, results)
     if code == OK and unlikely(command.header.exact == EXACT_CHECKED_MISSING) and subject.found:
         # If replication has brought this deletion, its tombstone does not show that it had no document.
         code = subject_has_seen(writer, &subject, command.source, <int>command.header.source_count)

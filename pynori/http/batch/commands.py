@@ -36,6 +36,7 @@ class Put(BatchCommand, tag="PUT"):
     document: msgspec.Raw = msgspec.Raw()
     original_change_vector: str | None = None
     force_revision_creation_strategy: str | None = None
+    same_spelling: bool | None = None  # It is refused if a document has the id in another case.
 
     @property
     def forces_revision(self) -> bool:
@@ -55,7 +56,7 @@ class Put(BatchCommand, tag="PUT"):
         return document
 
     def add(self, batch: Batch) -> None:
-        batch.put(self.id or "", self.body(), self.change_vector)
+        batch.put(self.id or "", self.body(), self.change_vector, same_spelling=bool(self.same_spelling))
 
     def steps(self) -> Sequence[Step]:
         put = PutCommand(self.id or "", self.body(), self.change_vector)
@@ -83,11 +84,17 @@ class Delete(BatchCommand, tag="DELETE"):
 
     id_prefixed: bool | None = None
     only_collection: str | None = None  # A document of another collection is spared.
+    same_spelling: bool | None = None  # So is one that has the id in another case.
     original_change_vector: str | None = None
 
     def add(self, batch: Batch) -> None:
         check_deletion(self.single_id(), self.change_vector)
-        batch.delete(self.single_id(), self.change_vector, collection=self.only_collection)
+        batch.delete(
+            self.single_id(),
+            self.change_vector,
+            collection=self.only_collection,
+            same_spelling=bool(self.same_spelling),
+        )
 
     def steps(self) -> Sequence[DeleteCommand]:
         return (DeleteCommand(self.single_id(), self.change_vector),)

@@ -73,7 +73,7 @@ def classify(batch: CommandList) -> ParsedBatch:
     if commands and isinstance(commands[0], GuardReads):
         return _classify_guarded(batch, commands[0].guards)
     if batch.is_cluster_wide:
-        _refuse_only_collection(commands)
+        _refuse_writer_conditions(commands)
         return ParsedBatch(commands, BatchKind.CLUSTER_WIDE)
     kind = BatchKind.IDENTITIES if puts_with_identities(commands) else BatchKind.ORDINARY
     return ParsedBatch(commands, kind, any(map(_deletes_prefix, commands)))
@@ -88,10 +88,13 @@ def _classify_guarded(batch: CommandList, guards: Guards) -> ParsedBatch:
     return ParsedBatch(commands, kind, guards=guards)
 
 
-def _refuse_only_collection(commands: Sequence[AnyCommand]) -> None:
-    """Refuse a delete that may spare its document, in a batch whose effects are decided before the writer gets it."""
-    if any(isinstance(command, Delete) and command.only_collection for command in commands):
-        raise InvalidArgument("'OnlyCollection' needs a batch of plain puts and deletes that is not ClusterWide")
+def _refuse_writer_conditions(commands: Sequence[AnyCommand]) -> None:
+    """Refuse the conditions that only the writer tests, in a batch whose effects are decided before that gets it."""
+    for command in commands:
+        if isinstance(command, Delete) and command.only_collection:
+            raise InvalidArgument("'OnlyCollection' needs a batch of plain puts and deletes that is not ClusterWide")
+        if isinstance(command, Put | Delete) and command.same_spelling:
+            raise InvalidArgument("'SameSpelling' needs a batch of plain puts and deletes that is not ClusterWide")
 
 
 def puts_with_identities(commands: Sequence[AnyCommand]) -> list[Put]:
@@ -134,7 +137,7 @@ def plan_commands(database: Database, commands: Sequence[AnyCommand], separator:
 
 
 def _plan_steps(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Plan:
-    _refuse_only_collection(commands)
+    _refuse_writer_conditions(commands)
     steps = _steps_by_command(database, commands)
     writes = [step for own_steps in steps for step in own_steps]
     if receipt is not None:
