@@ -21,8 +21,8 @@ from pynori.api.batch import Batch
 from pynori.api.collection import Collection, Table
 from pynori.api.document import Document
 from pynori.api.extensions import Revision
+from pynori.api.keys import Key
 from pynori.api.mapping.class_code import runs_own_code
-from pynori.api.models import Key
 from pynori.api.querying.fields import Condition, Field, Fields
 from pynori.api.querying.selection import Match
 from pynori.api.records import Written

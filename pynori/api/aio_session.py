@@ -17,7 +17,7 @@ from pynori.api.aio_collection import AsyncCollection
 from pynori.api.aio_parts import AsyncSelection
 from pynori.api.collection import Collection
 from pynori.api.document import Document
-from pynori.api.models import Key
+from pynori.api.keys import Key
 from pynori.api.querying.conditions import Condition
 from pynori.api.results import Results
 from pynori.api.session import Lazy, Paths, Session
@@ -154,8 +154,8 @@ class AsyncSession:
         return await self._calls.read(lambda: self.sync.refresh(value))
 
     @like(Session.delete)
-    async def delete(self, what: object) -> None:
-        await self._calls.write(lambda: self.sync.delete(what))
+    async def delete(self, what: object, *, collection: str | Typed[Any] | None = None) -> None:
+        await self._calls.write(partial(self.sync.delete, what, collection=self._use(collection)))
 
     @like(Session.save)
     async def save(self) -> None:

@@ -62,7 +62,7 @@ idle_work: ContextVar[Callable[[], None] | None] = ContextVar("idle_work", defau
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A put, or a delete if `body` is None."""
+    """A put, or a delete if `body` is None. It never applies to a document whose id has another spelling."""
 
     id: str
     body: bytes | None
@@ -163,9 +163,9 @@ class BulkTransaction(Transaction):
 def _add_native(batch: Batch, command: Command) -> None:
     try:
         if command.body is None:
-            batch.delete(command.id, command.expected, collection=command.only_collection)
+            batch.delete(command.id, command.expected, collection=command.only_collection, same_spelling=True)
         else:
-            batch.put(command.id, command.body, command.expected)
+            batch.put(command.id, command.body, command.expected, same_spelling=True)
     except engine_errors() as error:
         raise from_engine(error) from error
 
@@ -435,6 +435,10 @@ class Backend(ABC):
         """Whether one writer orders all writes of the database, as `edit` and `upsert` need."""
         return False
 
+    @property
+    def is_sharded(self) -> bool:
+        return False
+
     def edit(self, edit: Edit) -> Edited | None:
         """Have the writer carry out an edit exactly once. Return None if it is declined, and nothing is written."""
         return None
@@ -494,39 +498,42 @@ class Backend(ABC):
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
         """Add to properties of a document atomically, and return its new version, or None if it is not in the
-        collection.
+        collection. `id` must be spelt as it is stored.
 
         `put` replaces `self.put` for the write.
         """
 
         def attempt() -> Stored | None:
             stored = self.read_latest(id)
-            if stored is None or folded(stored.collection) != folded(collection):
+            if stored is None or stored.id != id or folded(stored.collection) != folded(collection):
                 return None
             body = incremented(stored, amounts)
             return ReceivedDocument.written((put or self.put)(Command(stored.id, body, stored.change_vector)), body)
 
         return self.retried(id, attempt)
 
-    def new_id(self, prefix: str, waiting_in: object = None) -> str:
-        """Return one new id.
+    def new_id(self, prefix: str, waiting_in: object = None, is_tagged: bool = True) -> str:
+        """Return one new id, as `new_ids` does.
 
         `waiting_in` is the batch or session that will write the document later. It cannot switch to another id by then,
         so the backend should first check that the id is not in use.
         """
-        return self.new_ids(prefix, 1)[0]
+        return self.new_ids(prefix, 1, is_tagged)[0]
 
     def stage(self, transaction: BulkTransaction) -> None:
         """Do the part of a write that has no effect, while an earlier transaction is under way."""
         return
 
     @abstractmethod
-    def new_ids(self, prefix: str, count: int) -> list[str]:
-        """Return ids such as `products/1-A`, which nobody else will get. `prefix` includes its slash."""
+    def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
+        """Return ids such as `products/1-A`, which nobody else will get. `prefix` includes its slash.
 
-    def new_bulk_ids(self, prefix: str, count: int) -> list[str]:
+        Without `is_tagged`, they end with their number, as `products/1` does. A multi-master database refuses that.
+        """
+
+    def new_bulk_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         """Return new ids for one of many large transactions. They ascend, but may skip numbers."""
-        return self.new_ids(prefix, count)
+        return self.new_ids(prefix, count, is_tagged)
 
     @abstractmethod
     def collections(self) -> dict[str, int]: ...

@@ -35,13 +35,14 @@ class Batch:
         results: The write result of each command, after the commit.
     """
 
-    __slots__ = ("__weakref__", "_is_native", "_transaction", "_write", "results")
+    __slots__ = ("__weakref__", "_is_native", "_transaction", "_write", "chosen_ids", "results")
 
     def __init__(self, write: Callable[[Transaction], Sequence[Written]], is_native: bool = False) -> None:
         self._write = write
         self._transaction = Transaction(is_native=is_native)
         self._is_native = is_native
         self.results: list[Written] = []
+        self.chosen_ids: set[str] = set()  # Those of objects with integer keys, which generated numbers must avoid.
 
     def __repr__(self) -> str:
         return f"Batch({len(self)} commands)"

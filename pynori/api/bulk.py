@@ -8,8 +8,7 @@ the next one is encoded and *staged*: the server receives and parses it, but doe
 read ahead, since it may block or depend on the earlier writes. It may also change an object that it has yielded, so
 each of its values is *captured* at once: encoded, with its key.
 
-A *short key*, such as `7`, may name either of two ids, `products/7` or `7` (`documents.py`). One is the id that a new
-document gets. The second is its *other id*, which is nearly always free. Each transaction checks that it still is.
+A key may also name a *bare id* (`keys.py`), which is nearly always free. Each transaction checks that it still is.
 """
 
 from __future__ import annotations
@@ -22,30 +21,30 @@ from copy import deepcopy
 from dataclasses import dataclass
 from functools import cached_property, lru_cache, partial
 from itertools import accumulate, islice, repeat
-from operator import add, attrgetter, contains
+from operator import add, attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
+from uuid import UUID
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import BulkTransaction, Command, Load, Transaction, idle_work
+from pynori.api.backend import BulkTransaction, Command, Transaction, idle_work
 from pynori.api.document import ID_COLUMNS, METADATA, Members, bodies_of, members_of
 from pynori.api.documents import Documents
+from pynori.api.keys import Key, number_of
 from pynori.api.long_writes import current_long_write, next_transaction
-from pynori.api.models import Key
 from pynori.api.names import NAMES_CACHED, folded
-from pynori.api.results import read_answer, received
 from pynori.api.unanswered import is_refusal
 from pynori.api.values import to_json
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
     InvalidJson,
+    KeyCollision,
     LimitExceeded,
     PynoriError,
     TimeoutExpired,
 )
-from pynori.letters import to_lower
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
@@ -97,22 +96,20 @@ def is_table(values: Any) -> bool:
     return not is_own and (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame")
 
 
-def _with_member(body: bytes, name: str, value: str) -> bytes:
+def _with_member(body: bytes, name: str, value: Key | None) -> bytes:
     members = members_of(body)
     members[name] = value
     return to_json(members)
 
 
 def key_in(column: str, value: Any, members: Members | None) -> Key:
-    """Return the key in a row's id column. Raises InvalidArgument if it is empty or only a prefix."""
+    """Return the key in a row's id column. Raises InvalidArgument if it is empty."""
     cell = value.get(column) if members is None else members.get(column)
     if cell is None and isinstance(value, Mapping):
         cell = value.get(column)  # a column that the class lacks
     key: Key | None = msgspec.json.decode(cell) if isinstance(cell, msgspec.Raw) else cell
     if key is None or key == "":
         raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
-    if isinstance(key, str) and key.endswith(("/", "|")):
-        raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
     return key
 
 
@@ -128,7 +125,7 @@ def capture(documents: Documents[Any], column: str | None, value: Any) -> _Captu
         key = documents.own_key(value)
     else:
         key = key_in(column, value, members_of(members) if isinstance(members, bytes) else members)
-    return _Captured(value if model.id_attribute else None, members, key)
+    return _Captured(value if model.id_attribute or model.numbers_ids else None, members, key)
 
 
 def _receivers(values: list[Any]) -> list[Any]:
@@ -164,7 +161,7 @@ class BulkPut:
         self._documents = documents
         self._column = column
         self._table = table
-        self._spellings: dict[str, str] = {}  # The string keys so far, by their lower case.
+        self._reads_all = False  # The stored ids are read before a write, since one had another spelling.
         self._row = 0  # The number of the row that an error would be about, counted from 1.
         self._is_about_all = False  # An error may also be about any earlier row that is not stored yet.
         self._sent_count = 0  # The rows of the present write, unless it is known to have stored nothing.
@@ -202,7 +199,7 @@ class BulkPut:
         if receiver is None or last_row.key is not None:
             return
         for row in rows:
-            if row.receiver is receiver and row.key == self.ids[-1]:
+            if row.receiver is receiver and row.key is not None and self._documents.id_of(row.key) == self.ids[-1]:
                 row.receiver = None
                 row.key = None
                 with next_transaction():
@@ -245,7 +242,7 @@ class BulkPut:
         with self._about_next(len(transaction.commands)), next_transaction():
             try:
                 for receiver, command in rows:
-                    model.note_id(receiver, {}, command.id)
+                    self._documents.note_id(receiver, {}, command.id)
                 self._send(transaction)
             finally:
                 if len(self.ids) == stored_before and not self._sent_count:
@@ -344,28 +341,29 @@ class BulkPut:
         bodies = bodies_of(texts, self._documents.name)
         keys: list[Any] = [row.key for row in rows]
         kinds = set(map(type, keys))
-        has_id_field = self._documents.model.id_attribute is not None
+        model = self._documents.model
+        has_id_field = model.id_attribute is not None or model.numbers_ids
         if kinds == {type(None)}:
             return _Encoded(bodies, None, has_id_field)
         if has_id_field:
-            are_final = self._column is None and kinds == {str} and all(map(contains, keys, repeat("/")))
+            are_final = self._column is None and kinds <= {int, str}
         else:
             are_final = kinds <= ({int} if self._column is None else {int, str})
         return _Encoded(bodies, keys) if are_final else None
 
     def _encode_with_own_keys(self, values: Sequence[Any]) -> _Encoded | None:
-        """As `_encode`, for objects whose field `id` has a number, a whole id, or None."""
+        """As `_encode`, for objects whose field `id` has a key in all of them, or None in all."""
         documents = self._documents
         model = documents.model
         try:
             keys: list[Any] = list(map(model.key_of, values, repeat(documents.name)))
         except InvalidArgument:
             return None
-        lacks_ids = False
+        kinds = set(map(type, keys))
+        are_final = kinds <= {int, str}
         if model.id_attribute is None:
-            are_final = set(map(type, keys)) == {int}
+            lacks_ids = kinds == {type(None)}
         else:
-            are_final = set(map(type, keys)) == {str} and all(map(contains, keys, repeat("/")))
             lacks_ids = all(getattr(value, model.id_attribute, "") is None for value in values)
         if not (are_final or lacks_ids) or (texts := model.usual_texts(values)) is None:
             return None
@@ -382,8 +380,7 @@ class BulkPut:
         if keys is None:
             ids = self._new_ids(len(bodies))
             if lacks_ids:
-                id_name, _ = self._documents.model.id_fields()
-                bodies = list(map(_with_member, bodies, repeat(id_name), ids))
+                bodies = self._with_ids(bodies, ids)
             commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
         else:
             ids, checks = self._usual_places(keys)
@@ -398,37 +395,44 @@ class BulkPut:
             start = end
         return planned
 
-    def _new_ids(self, count: int) -> list[str]:
+    def _with_ids(self, bodies: list[bytes], ids: list[str]) -> list[bytes]:
+        """Return the JSON of objects with the ids that were generated for them, or with their numbers."""
+        documents = self._documents
+        text_name, number_name = documents.model.id_fields()
+        values = ids if text_name else map(number_of, repeat(documents.prefix), ids)
+        return list(map(_with_member, bodies, repeat(text_name or number_name), values))
+
+    def _new_ids(self, count: int, given_ids: Sequence[str] = ()) -> list[str]:
         """Generate ids that no row has as its own, since that row would replace the new document."""
         documents = self._documents
         backend = documents.database.backend
         is_long = len(self.ids) + count >= limits.PUT_MANY_DOCUMENTS or self._ahead is not None
         generate = backend.new_bulk_ids if is_long else backend.new_ids
+        chunk_ids = set(map(folded, given_ids if count else ()))
         ids: list[str] = []
         while len(ids) < count:
-            candidates = generate(documents.prefix, count - len(ids))
-            if self._own_keys or self._spellings:
-                candidates = [id for id in candidates if not self._is_given(id)]
+            candidates = generate(documents.prefix, count - len(ids), not documents.model.numbers_ids)
+            if self._own_ids or chunk_ids:
+                candidates = [
+                    id for id in candidates if folded(id) not in self._own_ids and folded(id) not in chunk_ids
+                ]
             ids += candidates
         return ids
 
-    def _is_given(self, id: str) -> bool:
-        keys = map(folded, (id, id.removeprefix(self._documents.prefix)))
-        return any(key in self._own_keys or key in self._spellings for key in keys)
-
     @cached_property
-    def _own_keys(self) -> set[str]:
-        """The string keys of all rows of a container, in lower case. An invalid row ends the call when it is due."""
-        keys: set[str] = set()
+    def _own_ids(self) -> set[str]:
+        """The ids that the rows of a container ask for, in lower case. An invalid row ends the call when it is due."""
+        documents = self._documents
+        ids: set[str] = set()
         with suppress(InvalidArgument):
-            own_keys = map(self._documents.model.key_of, self._known_values, repeat(self._documents.name))
-            keys.update(folded(key) for key in filter(None, own_keys) if isinstance(key, str))
-        return keys
+            keys = map(documents.model.key_of, self._known_values, repeat(documents.name))
+            ids.update(folded(documents.id_of(key)) for key in filter(None, keys))
+        return ids
 
     def _usual_places(self, keys: list[Any]) -> tuple[list[str], dict[str, str]]:
-        """Return the ids for some keys, and the checks that their other ids are free.
+        """Return the ids for some keys, and the checks that their bare ids are free.
 
-        There are no ids unless the keys are valid, in ASCII, and either all short or all whole ids.
+        There are no ids unless the keys are valid, in ASCII, and either all ids or all plain ends of ids.
         """
         prefix = self._documents.prefix
         names = list(map(str, keys))
@@ -436,13 +440,11 @@ class BulkPut:
         fits = len(prefix.encode(errors="replace")) + max(map(len, names)) <= limits.ID_SIZE_BYTES_MAX
         if not (fits and joined.isascii() and all(names)) or "/\n" in joined or "|\n" in joined:
             return [], {}
-        strings = [key for key in keys if type(key) is str]
-        if list(map(self._spellings.setdefault, map(to_lower, strings), strings)) != strings:
-            return [], {}
-        if "/" in joined:
-            are_whole = self._column not in ID_COLUMNS and all(map(contains, names, repeat("/")))
-            return names if are_whole else [], {}
-        return [prefix + name for name in names], dict.fromkeys(names, "")
+        ids = list(map(self._documents.id_of, names)) if "/" in joined else [prefix + name for name in names]
+        if ids == names:
+            return [] if self._column in ID_COLUMNS else ids, {}
+        are_plain = "/" not in joined or ids == [prefix + name for name in names]
+        return (ids, dict.fromkeys(names, "")) if are_plain else ([], {})
 
     def _store_each(self, values: list[Any]) -> None:
         """Write a chunk by the general path: encode each value, find its key, and retry after conflicts."""
@@ -458,16 +460,16 @@ class BulkPut:
             if are_captured:
                 needs_members = self._column is not None and isinstance(value.members, bytes)
                 members.append(members_of(value.members) if needs_members else value.members)
-                keys.append(self._check_spelling(value.key))
+                keys.append(value.key)
             elif self._column is None:
                 members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
-                keys.append(self._check_spelling(documents.own_key(value)))
+                keys.append(documents.own_key(value))
             else:
                 row_members = None if self._table else model.members(value)
                 members.append(row_members)
-                keys.append(self._check_spelling(key_in(self._column, value, row_members)))
-            if (key := keys[-1]) is not None and type(key) not in (str, int):
-                documents.id_of(key)  # This refuses a key of a wrong type while its row is known.
+                keys.append(key_in(self._column, value, row_members))
+            if (key := keys[-1]) is not None and type(key) is not int:
+                documents.require_whole(key)  # This also refuses a key of a wrong type while its row is known.
         values = _receivers(values)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             done = len(self.ids) - stored_before
@@ -477,43 +479,10 @@ class BulkPut:
             except ConcurrencyError:  # a new id is taken, or a document has changed under its row
                 if not tries_left:
                     raise
-
-    def _check_spelling(self, key: Key | None) -> Key | None:
-        """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be
-        replaced.
-        """
-        if isinstance(key, str) and (earlier := self._spellings.setdefault(folded(key), key)) != key:
-            raise InvalidArgument(f"ids are case-insensitive, so {key!r:.60} would replace {earlier!r:.60}")
-        return key
-
-    def _ids_for(self, key: Key) -> tuple[str, ...]:
-        """Return the ids that a key may name, first the one that a new document gets.
-
-        For a key from the id column, that is always the id with the collection's prefix.
-        """
-        ids = self._documents.ids_for(key)
-        return ids[::-1] if self._column is not None and isinstance(key, str) else ids
-
-    def _with_other_ids(self, keys: list[Key]) -> list[Key]:
-        """Return the short keys whose other id is in use.
-
-        That is rare, so only the other ids are read, and not the documents that will be replaced. An expired document
-        is deleted here, so that the write can check that its id is free.
-        """
-        others = [(key, ids[1]) for key in keys if len(ids := self._ids_for(key)) > 1]
-        database = self._documents.database
-        if database.backend.is_local or not others:
-            documents = ((key, database.read(id)) for key, id in others)
-            return [key for key, stored in documents if stored is not None and not self._documents.sweep(stored)]
-        texts = read_answer(database.backend.ask_latest(Load(tuple(id for _, id in others)))).results
-        existing = (stored for stored in map(received, texts) if stored is not None)
-        used = {folded(stored.id) for stored in existing if not self._documents.sweep(stored)}
-        return [key for key, id in others if folded(id) in used]
-
-    def _free_other_ids(self, keys: list[Key], with_other_ids: list[Key]) -> dict[str, str]:
-        """Return the checks that no other writer has created a document under the other id of a short key."""
-        used = set(with_other_ids)
-        return {ids[1]: "" for key in keys if key not in used and len(ids := self._ids_for(key)) > 1}
+            except KeyCollision:  # That spelling may be one of a key's own.
+                if self._reads_all or not tries_left or not any(isinstance(key, UUID) for key in keys):
+                    raise
+                self._reads_all = True
 
     def _write(self, values: list[Any], prepared: list[Members | bytes | None], keys: list[Key | None]) -> None:
         """Write rows in as many transactions as their size requires.
@@ -525,11 +494,11 @@ class BulkPut:
         stored_before = len(self.ids)
         given_keys = [key for key in keys if key is not None]
         with self._about_next(len(values)):
-            with_other_ids = self._with_other_ids(given_keys)
-            checks = self._free_other_ids(given_keys, with_other_ids)
-            keys_to_read = given_keys if self._table else with_other_ids
+            given_ids, checks = documents.places_of(given_keys, self._reads_all)
+            keys_to_read = given_keys if self._table else []
             stored_by_key = dict(zip(keys_to_read, documents.find_many(keys_to_read, is_for_write=True), strict=True))
-            new_ids = iter(self._new_ids(keys.count(None)))
+            new_ids = iter(self._new_ids(keys.count(None), given_ids))
+            chosen_ids = iter(given_ids)
         if self._table is not None:
             self._table.note_documents(stored_by_key)
             self._table.note_objects(values[0], stored_by_key.values())
@@ -538,8 +507,8 @@ class BulkPut:
         written = set()  # The ids that a row has replaced already, whose change vectors are therefore out of date.
         for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), stored_before + 1):
             stored = None if key is None else stored_by_key.get(key)
-            id = next(new_ids) if key is None else self._ids_for(key)[0]
-            id = id if stored is None or folded(stored.id) == folded(id) else stored.id
+            id = next(new_ids if key is None else chosen_ids)
+            id = id if stored is None else stored.id
             if self._table is not None and stored is not None:
                 body = self._table.body_over(stored, value)
                 command = Command(id, body, None if folded(id) in written else stored.change_vector)
@@ -548,7 +517,7 @@ class BulkPut:
                 if not isinstance(members, bytes):
                     row = value if self._table is None else self._table.new_rows.restore(value)
                     members = dict(documents.model.members(row) if members is None else members)
-                    if self._column in ID_COLUMNS and isinstance(key, str) and "/" in key:
+                    if self._column in ID_COLUMNS and key == id:
                         members.pop(self._column, None)
                 is_new = key is None
                 command = Command(

@@ -4,8 +4,7 @@ Most methods validate their arguments and delegate. `Model` (`models.py`) conver
 (`documents.py`) resolves keys to ids, and reads and updates documents. Larger features have modules of their own, which
 are imported at their first use to keep start-up fast.
 
-A *short key*, such as `7`, may name either of two ids, `products/7` or `7`. A write under one of them checks that the
-other is still free. *Members* are the properties of a document, most of them as JSON text.
+*Members* are the properties of a document, most of them as JSON text.
 """
 
 from __future__ import annotations
@@ -18,16 +17,17 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from pynori import limits
-from pynori.api import edits, frameworks, queries
+from pynori.api import edits, frameworks, keys, queries
 from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
+from pynori.api.keys import Key, is_same_id
 from pynori.api.mapping import shapes
-from pynori.api.models import DICTS, Key, Model, model_of
-from pynori.api.names import folded
+from pynori.api.models import DICTS, Model, model_of
+from pynori.api.names import folded, is_possible_id
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results
 from pynori.api.shield import shielded
@@ -44,6 +44,7 @@ from pynori.errors import (
     Conflict,
     DocumentDoesNotFit,
     InvalidArgument,
+    KeyCollision,
     OperationCanceled,
     with_our_errors,
 )
@@ -54,8 +55,10 @@ if TYPE_CHECKING:
     from pynori.api.extensions import Attachments, Counters, Revision, TimeSeries
     from pynori.api.querying.fields import Condition, Field, Fields
     from pynori.api.querying.selection import Match, Selection
+    from pynori.api.records import Stored
     from pynori.api.schemas import SchemaReport
 
+_SAFE_ID_LENGTH = limits.ID_SIZE_BYTES_MAX // 4  # This many characters fit into an id, whatever their size in UTF-8.
 UniqueFields = Sequence[str | Sequence[str] | Unique] | Unique
 
 
@@ -71,7 +74,8 @@ class Collection[T]:
     A collection never reads or changes documents of another collection. It supports `len(products)`,
     `key in products`, `products[key]` (which raises `KeyError`), and iteration, which streams the documents.
 
-    Every `id` argument is a full id such as `"products/1-A"`, or a short key: `"1-A"`, an integer or a UUID.
+    Every `id` argument is an id of this collection such as `"products/1-A"`, or a key: any other string such as
+    `"1-A"`, an integer or a UUID. Keys are case-sensitive, and each collection has its own.
 
     Attributes:
         name: The collection name.
@@ -94,13 +98,12 @@ class Collection[T]:
         return collection_of, (self._database, kind, self.name)
 
     def id_of(self, key: Key) -> str:
-        """Return the full id for a key, such as `"products/7"` for `7`."""
+        """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""
         return self.documents.id_of(key)
 
     def key_of(self, id: str) -> str:
-        """Return the short key of an id, such as `"1-A"` for `"products/1-A"`. It fits in a URL path segment."""
-        prefix, rest = id[: len(self.documents.prefix)], id[len(self.documents.prefix) :]
-        return rest if folded(prefix) == folded(self.documents.prefix) and rest and "/" not in rest else id
+        """Return the key of an id, such as `"1-A"` for `"products/1-A"`. This is the inverse of `id_of`."""
+        return keys.key_of(self.documents.prefix, id)
 
     # ---- reads
 
@@ -110,21 +113,21 @@ class Collection[T]:
         Raises:
             DocumentDoesNotFit: The stored document is not valid for the class.
         """
-        stored = self.documents.find(id, self._database.read)
+        stored = self.documents.find(id)
         if running_transactions.get():
             self.documents.guard([id], [stored])
         return None if stored is None else self.model.read(stored)
 
     def get_versioned(self, id: Key) -> tuple[T, str] | None:
         """Return the object and its change vector, for a later write with `expected_change_vector`, or `None`."""
-        stored = self.documents.find(id, self._database.backend.read_latest)
+        stored = self.documents.find(id, is_latest=True)
         self.documents.guard([id], [stored])
         return None if stored is None else (self.model.read(stored), stored.change_vector)
 
     def get_many(self, ids: Iterable[Key]) -> list[T | None]:
         """Return the objects with these ids, in order, from one snapshot. A missing document gives `None`."""
-        keys = list(several(ids))
-        self.documents.guard(keys, versions := self.documents.find_many(keys))
+        given_keys = list(several(ids))
+        self.documents.guard(given_keys, versions := self.documents.find_many(given_keys))
         return [None if stored is None else self.model.read(stored) for stored in versions]
 
     def __getitem__(self, id: Key) -> T:
@@ -134,7 +137,7 @@ class Collection[T]:
         return found
 
     def __contains__(self, id: Key) -> bool:
-        stored = self.documents.find(id, self._database.backend.read_latest)
+        stored = self.documents.find(id, is_latest=True)
         self.documents.guard([id], [stored])
         return stored is not None
 
@@ -272,8 +275,8 @@ class Collection[T]:
         """Create or replace a document, and return its id.
 
         Args:
-            value: The object to store. If its class has an `id` field, the field receives the id.
-            id: The id. By default the object's own id is used, or a new one is generated.
+            value: The object to store. If its class has an `id` field without the key, the field receives the id.
+            id: The key or the id. By default the object's own is used, or a new one is generated.
             expected_change_vector: Write only if the stored document has this change vector.
             batch: Add the write to this batch instead of committing it now.
             ttl: Delete the document after this duration, or this many seconds. This enables expiration.
@@ -281,6 +284,7 @@ class Collection[T]:
         Raises:
             DocumentDoesNotFit: The value is not valid for the class, or would not be read back equal.
             DuplicateValue: Another document has the value of a unique field.
+            KeyCollision: Another document has a key that differs only in case.
             ConcurrencyError: The document does not have the expected change vector.
         """
         if (order := self._database.backend.write_order).pending:
@@ -295,20 +299,27 @@ class Collection[T]:
     def _put_by_key(self, value: Any, members: Members | bytes, key: Key | None, expected: str | None) -> str:
         """Write a value under the id that its key names at the time of the commit, or under a new id."""
         documents = self.documents
-        ids = (documents.prefix,) if key is None else documents.ids_for(key)
-        # An id that ends with "|" asks for an identity, and names no document.
-        if key is None or len(ids) == 1 or ids[0].endswith("|"):
-            return self._put(value, members, ids[0], expected, None)
-        # The other id is nearly always free, and a server checks that without a second request.
-        id, free_id = ids if self._database.backend.is_remote else documents.place_of(key)
+        if key is None:
+            return self._put(value, members, documents.prefix, expected, None)
+        id = documents.id_of(key)
+        if id is key or not (bare_id := keys.bare_id_of(documents.prefix, key)):
+            return self._put(value, members, id, expected, None)
+        # The bare id is nearly always free, and the writer checks that without a read before it.
+        checks = {bare_id: ""}
+        if len(id) > _SAFE_ID_LENGTH and not is_possible_id(id):  # The key may still be short enough for a bare id.
+            [id], checks = documents.places_of([key], reads_all=True)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             command = Command(id, documents.body_for(value, members, id), expected)
             try:
-                return self._database.write(Transaction([command], {free_id: ""} if free_id else {}))[0].id
+                return self._database.write(Transaction([command], checks))[0].id
             except ConcurrencyError as error:
-                if not (free_id and folded(error.document_id) == folded(free_id) and tries_left):
+                if not (folded(error.document_id) in map(folded, checks) and tries_left):
                     raise
-            id, free_id = documents.place_of(key)
+                [id], checks = documents.places_of([key], reads_all=True)
+            except KeyCollision:  # That spelling may be one of the key's own.
+                [id], checks = documents.places_of([key], reads_all=True)
+                if id == command.id or not tries_left:
+                    raise
         raise AssertionError("the last try returns or raises")
 
     def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
@@ -342,8 +353,12 @@ class Collection[T]:
         database, is_new = self._database, id.endswith("/")
         tries_left = limits.UPDATE_TRIES_MAX
         while True:
-            whole_id = (unused_id or database.backend.new_id(id, batch)) if is_new else id
+            whole_id = (unused_id or self.documents.new_id(id, batch)) if is_new else id
             unused_id = ""
+            if batch is not None and self.model.numbers_ids:
+                if is_new and whole_id in batch.chosen_ids:
+                    continue
+                batch.chosen_ids.add(whole_id)
             body = self.documents.body_for(value, members, whole_id)
             command = Command(whole_id, body, expected or "" if is_new else expected, False, is_new)
             if batch is not None:
@@ -397,7 +412,7 @@ class Collection[T]:
         prefix = self.documents.prefix
         new_id = ""
         if self._database.backend.has_one_writer and not running_transactions.get():
-            new_id = self._database.backend.new_id(prefix) if key is None else ""
+            new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
                 return id
         rules = rules_on(wanted, self._database.unique_rules(self.name))
@@ -436,7 +451,7 @@ class Collection[T]:
 
         Args:
             values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
-            id: The column that contains the ids. A new document gets the collection's prefix before a short key.
+            id: The column that contains the keys or ids.
             columns: Write only these columns of a table. With `id`, the documents keep their other fields.
             original: The results, or the table, as you read them. Only the cells that differ from it are written.
             overwrite: Let a table undo other writes and create missing documents, without a warning or an error.
@@ -519,11 +534,10 @@ class Collection[T]:
             if edited.written is None:
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
-        if not self.model.shapes:
-            [stored] = self.documents.find_many([id], is_for_write=True)
-            if stored is not None and has_long_number(members_of(stored.json), amounts):
-                return self._increment_here(id, amounts)
-        return self._increment_without_class(id, numbers)
+        stored = self.documents.required(id)
+        if not self.model.shapes and has_long_number(members_of(stored.json), amounts):
+            return self._increment_here(id, amounts)
+        return self._increment_without_class(stored, numbers)
 
     def _increment_numbers(self, id: Key, amounts: Mapping[str, Any]) -> T:
         """Increment in a class with relatives. The writer can do that for the documents of the class itself."""
@@ -534,23 +548,18 @@ class Collection[T]:
             raise self.documents.missing(id)
         return self.documents.object_of(edited.written, edited.json)
 
-    def _increment_without_class(self, id: Key, amounts: Amounts) -> T:
+    def _increment_without_class(self, before: Stored, amounts: Amounts) -> T:
         """Have the backend add to the stored numbers, after making sure that the class can read such a result."""
-        ids = self.documents.ids_for(id)
         if self.model.shapes:
-            before = self.documents.required(id)
             self.model.read(ReceivedDocument.written(before, incremented(before, amounts)))
-            ids = (before.id,)
-        for whole_id in ids:
-            stored = self._database.backend.increment(whole_id, self.name, amounts)
-            if stored is None or not self.documents.holds(stored, is_for_write=True):
-                continue
-            try:
-                return self.model.read(stored)
-            except DocumentDoesNotFit as error:
-                error.add_note("The increment is stored. Another write has changed the document just before it.")
-                raise
-        raise self.documents.missing(id)
+        stored = self._database.backend.increment(before.id, self.name, amounts)
+        if stored is None or not self.documents.holds(stored, is_for_write=True):
+            raise self.documents.missing(before.id)
+        try:
+            return self.model.read(stored)
+        except DocumentDoesNotFit as error:
+            error.add_note("The increment is stored. Another write has changed the document just before it.")
+            raise
 
     def _increment_here(self, id: Key, amounts: Mapping[str, Any]) -> T:
         """Increment by a read and an update in this process, so that the class validates the result and decimals stay
@@ -581,6 +590,8 @@ class Collection[T]:
         stored = backend.head(command.id)
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False
+        if stored is not None and not is_same_id(command.id, stored):
+            stored = None
         if batch is None:
             self._database.refuse_in_transaction([command.id])
             if stored is None and expected_change_vector is None:
@@ -633,7 +644,7 @@ class Collection[T]:
 
         They keep their ids, attachments, counters, time series and revisions. Unique fields and the schema follow them.
         Each document moves atomically, but the collection does not; repeat the call if it is interrupted. This object
-        keeps the old name. Short keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
+        keeps the old name. Keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
 
         Raises:
             AlreadyExists: The other collection has documents. Pass `merge=True` to add to them.
@@ -754,7 +765,7 @@ class Collection[T]:
                 from pynori.api.renaming import former_collections
 
                 names = former_collections(self.documents, each)
-            if own := [one for one in found if folded(one.collection) in names]:
+            if own := [one for one in found if folded(one.collection) in names and is_same_id(each, one)]:
                 values = (None if "DeleteRevision" in one.flags else self.model.read(one) for one in own)
                 return [
                     Revision(value, one.change_vector, one.last_modified)

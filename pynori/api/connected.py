@@ -32,6 +32,7 @@ from pynori.errors import (
     DuplicateValue,
     Forbidden,
     InvalidArgument,
+    KeyCollision,
     OperationFailed,
     PynoriError,
 )
@@ -284,8 +285,8 @@ class Connected(Locked):
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         try:
             return self.backend.write(transaction)
-        except ConcurrencyError:
-            if not self._make_room(transaction.commands):
+        except (ConcurrencyError, KeyCollision) as error:
+            if not self._make_room(transaction.commands, error):
                 raise
         return self.backend.write(Transaction(transaction.commands, transaction.checks, guards=transaction.guards))
 
@@ -304,14 +305,16 @@ class Connected(Locked):
             return self._write_checked(Transaction([command]))[0]
         try:
             return self.backend.put(command)
-        except ConcurrencyError:
-            if not self._make_room([command]):
+        except (ConcurrencyError, KeyCollision) as error:
+            if not self._make_room([command], error):
                 raise
         return self.backend.put(command)
 
-    def _make_room(self, commands: Sequence[Command]) -> bool:
-        """Delete the expired documents whose ids some commands expect to be free. Return whether there were any."""
-        new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
+    def _make_room(self, commands: Sequence[Command], error: PynoriError) -> bool:
+        """Delete the expired documents whose ids some refused commands need. Return whether there were any."""
+        if not isinstance(error, KeyCollision):
+            commands = [command for command in commands if command.expected == ""]
+        new_ids = (command.id for command in commands if not command.is_generated)
         if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
             return False
         texts = read_answer(self.backend.ask_latest(Load(ids))).results

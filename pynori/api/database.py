@@ -23,6 +23,7 @@ from pynori.api.collection import Collection, UniqueFields, collection_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
+from pynori.api.keys import is_same_id
 from pynori.api.models import DICTS
 from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
@@ -140,8 +141,10 @@ class Database(Closing):
     # ---- reads
 
     def get(self, id: str) -> Document | None:
-        """Return the document with this id from any collection, or `None`. Ids are case-insensitive."""
+        """Return the document with this id from any collection, or `None`."""
         stored = self.read(id if type(id) is str else plain_id(id))
+        if stored is not None and stored.id != id and not is_same_id(id, stored):
+            stored = None
         if running_transactions.get():
             self._documents.guard([plain_id(id)], [stored])
         return None if stored is None else Document.of(stored)
@@ -149,12 +152,16 @@ class Database(Closing):
     def get_json(self, id: str) -> bytes | None:
         """Return the document as JSON, including its `@metadata`, or `None`."""
         stored = self.read(id if type(id) is str else plain_id(id))
+        if stored is not None and stored.id != id and not is_same_id(id, stored):
+            stored = None
         if running_transactions.get():
             self._documents.guard([plain_id(id)], [stored])
         return None if stored is None else stored.json
 
     def __contains__(self, id: str) -> bool:
         head = self.backend.head(plain_id(id))
+        if head is not None and not is_same_id(id, head):
+            head = None
         self._documents.guard([plain_id(id)], [head])
         return head is not None
 
@@ -352,6 +359,7 @@ class Database(Closing):
         Raises:
             ConcurrencyError: The document does not have the expected change vector.
             CollectionMismatch: The id belongs to a document in another collection.
+            KeyCollision: Another document has an id that differs only in case.
             InvalidArgument: The value cannot be serialized.
             OutcomeNotKnown: The connection was lost, and the write may or may not be stored.
         """

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from pynori.api.backend import Load
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
+from pynori.api.keys import are_same_ids, collision, is_same_id
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.tracking import Tracked
@@ -36,15 +37,22 @@ class DeferredUpdates:
     def add(self, collection: Documents[Any], id: str, update: Update) -> None:
         target = self.targets.setdefault(folded(id), _Target(id, collection, []))
         _check_kind(target, collection)
+        if not are_same_ids(collection.name, id, target.id):  # At most one of the two can exist.
+            raise collision(target.id)
         target.updates.append(update)
 
     def discard(self, id: str) -> None:
         """Forget the updates of a document that the session has replaced or deleted."""
-        self.targets.pop(folded(id), None)
+        if self._target_of(id) is not None:
+            del self.targets[folded(id)]
+
+    def _target_of(self, id: str) -> _Target | None:
+        target = self.targets.get(folded(id))
+        return target if target is not None and are_same_ids(target.collection.name, id, target.id) else None
 
     def move_into(self, tracked: Tracked) -> None:
         """Apply the updates of a document that the session has now read. They are then ordinary changes."""
-        if (target := self.targets.get(folded(tracked.id))) is not None:
+        if (target := self._target_of(tracked.id)) is not None:
             _apply(target, tracked)
             self.discard(tracked.id)
 
@@ -58,7 +66,11 @@ class DeferredUpdates:
         updated = []
         for key, target in self.targets.items():
             stored = latest.get(key)
-            if stored is None or not target.collection.holds(stored, is_for_write=True):
+            if (
+                stored is None
+                or not is_same_id(target.id, stored)
+                or not target.collection.holds(stored, is_for_write=True)
+            ):
                 raise target.collection.missing(target.id)
             tracked = Tracked(stored.id, target.collection.model.read(stored), target.collection, stored)
             _apply(target, tracked)

@@ -3,34 +3,30 @@
 It resolves keys to ids, reads documents by key or by query, and has the one implementation of `update`. It hides the
 documents of other collections, and those that have expired but are not deleted yet.
 
-A *short key* is an integer, a UUID, or a string without a slash. It names the document of the collection whose id is
-that key, either with or without the collection's prefix: `7` names `products/7` or `7`. A new document gets the *usual*
-id, and the second one is the *other* id. The API fixes which is which: a string stays as it is, and an integer
-or a UUID gets the prefix.
+`keys.py` says which ids a key may name, and what a *bare id* is.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
-from uuid import UUID
 
 import msgspec
 
-from pynori import limits
-from pynori.api import edits, queries
+from pynori.api import edits, keys, queries
 from pynori.api.backend import Command, Edited, Load
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
 from pynori.api.edit_types import NeedsClient
+from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import shape_of
-from pynori.api.models import DICTS, Key, Model
-from pynori.api.names import folded
+from pynori.api.models import DICTS, Model
+from pynori.api.names import folded, is_possible_id
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.values import to_json
@@ -49,7 +45,7 @@ Change = Callable[[Any], object]
 
 
 class Documents[T]:
-    """The documents of the collection `name`. The name "" stands for all collections, and has no short keys."""
+    """The documents of the collection `name`. The name "" stands for all collections, whose keys are ids."""
 
     expiries: Expiries | None = None  # set for the session of a transaction
 
@@ -57,8 +53,7 @@ class Documents[T]:
         self.database = database
         self.name = name
         self.model = model
-        self.prefix = id_prefix(name)
-        self._short_size_max = limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode(errors="replace")) if name else 0
+        self.prefix = id_prefix(name) if name else ""
         # The last bytes of each document's JSON: a comma, the metadata with the collection, and the closing brace.
         self._ending = b"," + body_of({}, name)[1:]
 
@@ -81,55 +76,61 @@ class Documents[T]:
     # ---- ids
 
     def id_of(self, key: Key) -> str:
-        """Return the usual id for a key. Raises InvalidArgument if the key is not of a suitable type."""
-        if isinstance(key, str):
-            return key if type(key) is str else str.__str__(key)
-        if not self.name or isinstance(key, bool) or not (isinstance(key, UUID) or hasattr(key, "__index__")):
-            kinds = "a string, an integer or a UUID" if self.name else "a string"
-            raise InvalidArgument(f"an id must be {kinds}, got {key!r:.60}")
-        return f"{self.prefix}{key if isinstance(key, UUID) else int(key)}"
+        return keys.id_of(self.prefix, key)
 
     def ids_for(self, key: Key) -> tuple[str, ...]:
-        """Return the ids that a key may name: the usual one, and for a short key also the other one."""
-        id = key if type(key) is str else self.id_of(key)
-        if not isinstance(key, str):
-            return id, id[len(self.prefix) :]
-        return (id, self.prefix + id) if "/" not in id and self._is_short(id) else (id,)
+        return ids_for(self.prefix, key)
 
-    def _is_short(self, id: str) -> bool:
-        """Return whether a string is not empty, and is short enough to be an id with the collection's prefix too."""
-        return 0 < (len(id) if id.isascii() else len(id.encode(errors="replace"))) <= self._short_size_max
+    def new_id(self, prefix: str, waiting_in: object = None) -> str:
+        """Generate an id, as `Backend.new_id` does. Its key is an integer if the class asks for one."""
+        return self.database.backend.new_id(prefix, waiting_in, not self.model.numbers_ids)
 
     def existing_id(self, key: Key, is_for_write: bool = False) -> str:
-        """Return the id of the document that a key names or, if there is none, the id that a new one would get."""
+        """Return the id of the document that a key names or, if there is none, the id under which to write it."""
         if len(ids := self.ids_for(key)) == 1:
             return ids[0]
-        usual, other = ids
         database = self.database
-        if not database.backend.is_local:
-            existing = self.find_many([key], is_for_write)[0]
-        else:
-            # The other id is nearly always free, and then the usual one need not be read.
-            existing = database.read(other) and self.find(key, database.read, is_for_write)
-        return usual if existing is None or folded(existing.id) == folded(usual) else other
+        if database.backend.is_local and not any(map(database.read, ids)):
+            return self.id_of(key)
+        return self._id_among(key, self._load(ids, is_for_write, is_for_write))
 
-    def place_of(self, key: Key) -> tuple[str, str]:
-        """Return the id under which to write a short key, and its second id if that is free, or else "".
+    def _id_among(self, key: Key, versions: Mapping[str, Stored]) -> str:
+        """Return the id under which to write a key, given the collection's documents by their folded ids."""
+        if (stored := _first_named(self.ids_for(key), versions)) is not None:
+            return stored.id
+        bare_id = keys.bare_id_of(self.prefix, key)
+        # The writer refuses a bare id that has another spelling, and names that.
+        return bare_id if folded(bare_id) in versions else self.id_of(key)
 
-        The write must check that the second id is still free, or two writers could each create one of the two.
+    def places_of(self, given_keys: Sequence[Key], reads_all: bool) -> tuple[list[str], dict[str, str]]:
+        """Return the ids under which to write some keys, and the checks that their other ids are still free.
+
+        Without the checks, two writers could each create one of a key's ids. A bare id is nearly always free, and then
+        the document that the write replaces is not read, unless `reads_all` is set.
         """
-        usual, other = self.ids_for(key)
-        if (under_other := self._read_unless_expired(other)) is None:
-            return usual, other
-        if not self.is_in_collection(under_other):
-            return usual, ""
-        if (under_usual := self._read_unless_expired(usual)) is None:
-            return other, usual
-        return (usual if self.is_in_collection(under_usual) else other), ""
+        bare_ids = [keys.bare_id_of(self.prefix, key) for key in given_keys]
+        pairs = [(key, bare_id) for key, bare_id in zip(given_keys, bare_ids, strict=True) if bare_id]
+        if not reads_all:
+            used = self._read_unless_expired([bare_id for _, bare_id in pairs])
+            pairs = [(key, bare_id) for key, bare_id in pairs if folded(bare_id) in used]
+        used = self._read_unless_expired([id for key, _ in pairs for id in self.ids_for(key)])
+        own = {id: stored for id, stored in used.items() if self.is_in_collection(stored)}
+        ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
+        checks = {}
+        for key, id, bare_id in zip(given_keys, ids, bare_ids, strict=True):
+            other_id = self.id_of(key) if own and folded(id) == folded(bare_id) else bare_id
+            if folded(other_id) not in used and is_possible_id(other_id):
+                checks[other_id] = ""
+        return ids, checks
 
-    def _read_unless_expired(self, id: str) -> Stored | None:
-        stored = self.database.backend.read_latest(id)
-        return None if stored is None or self.sweep(stored) else stored
+    def _read_unless_expired(self, ids: Sequence[str]) -> dict[str, Stored]:
+        """Read documents of any collection, by folded id. Delete the expired ones of this collection instead."""
+        backend = self.database.backend
+        if backend.is_local or not ids:
+            versions = map(self.database.read, ids)
+        else:
+            versions = map(received, read_answer(backend.ask_latest(_load_of(ids))).results)
+        return {folded(stored.id): stored for stored in versions if stored is not None and not self.sweep(stored)}
 
     def sweep(self, stored: Stored) -> bool:
         """Delete a document of this collection if it has expired, so that a write can check that its id is free."""
@@ -153,10 +154,15 @@ class Documents[T]:
         """Return the key that a value carries, or None if it has none or only the collection's prefix."""
         key = self.model.key_of(value, self.name)
         if isinstance(key, str) and key.endswith(("/", "|")):
-            if folded(key) != folded(self.prefix):
-                raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
-            return None
+            if folded(key) == folded(self.prefix):
+                return None
+            self.require_whole(key)
         return key
+
+    def require_whole(self, key: Key) -> None:
+        """Raise InvalidArgument for a string that asks for a generated id, such as `products/2027/`."""
+        if (id := self.id_of(key)).endswith(("/", "|")):
+            raise InvalidArgument(f"the id must not end with '{id[-1]}', got {key!r:.60}")
 
     # ---- reads
 
@@ -186,33 +192,48 @@ class Documents[T]:
     def has_expired(self, stored: Stored) -> bool:
         return self.database.has_expired(stored, self.expiries)
 
-    def find(self, key: Key, read: Callable[[str], Stored | None], is_for_write: bool = False) -> Stored | None:
-        """Return the document of this collection that a key names, or None. `read` reads one document by its id."""
-        id = key if type(key) is str else self.id_of(key)
-        stored = read(id)
-        # find() is faster than `in`, which first tries to take its operand for an integer.
-        is_usual = stored is not None and stored.collection == self.name and stored.json.find(b'"@expires"') < 0
-        if is_usual or (stored is not None and self.holds(stored, is_for_write)):
-            return stored
-        if len(ids := self.ids_for(key)) == 1:
-            return None
-        stored = read(ids[1])
-        return stored if stored is not None and self.holds(stored, is_for_write) else None
+    def find(self, key: Key, is_latest: bool = False, is_for_write: bool = False) -> Stored | None:
+        """Return the document of this collection that a key names, or None. `is_latest` bypasses caches."""
+        database = self.database
+        ids = (key,) if type(key) is str and key.startswith(self.prefix) else ids_for(self.prefix, key)
+        read = database.backend.read_latest if is_latest else database.read
+        if len(ids) > 1 and not database.backend.is_local:
+            if self._is_loaded_at_once(key):
+                return _first_named(ids, self._load(ids, is_latest, is_for_write))
+            read = _once_for_all_spellings(read)
+        for id in ids:
+            stored = read(id)
+            if stored is None or not (stored.id == id or is_same_id(id, stored)):
+                continue
+            # find() is faster than `in`, which first tries to take its operand for an integer.
+            is_usual = stored.collection == self.name and stored.json.find(b'"@expires"') < 0
+            if is_usual or self.holds(stored, is_for_write):
+                return stored
+        return None
 
-    def guard(self, keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
+    def _is_loaded_at_once(self, key: Key) -> bool:
+        """Return whether to read the ids of a key with one request, since the first is unlikely to have a document.
+
+        A load that spans shards costs more than a request to each of them.
+        """
+        return isinstance(key, str) and not self.database.backend.is_sharded
+
+    def guard(self, given_keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
         """Inside the function of a transaction, make its commit check that these keys still give these results.
 
         For a key that gave None, all ids that it may name are checked. Outside a transaction, this does nothing.
         """
         if (running := self.database.running_transaction()) is None:
             return
-        for key, stored in zip(keys, versions, strict=True):
+        for key, stored in zip(given_keys, versions, strict=True):
             if stored is not None:
                 self.database.note_read(stored)
                 continue
-            for id in self.ids_for(key):
-                other = self.database.backend.read_latest(id)  # it may have expired, or be in another collection
-                running.note_outside(id, "" if other is None or self.holds(other) else other.change_vector)
+            for id in (ids := self.ids_for(key)):
+                other = self.database.backend.read_latest(id)
+                # It may have expired, be in another collection, or have another spelling.
+                is_new = other is not None and _first_named(ids, {folded(id): other}) is not None and self.holds(other)
+                running.note_outside(id, "" if other is None or is_new else other.change_vector)
 
     def guard_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         """Do what `guard` does for the documents that a query has included, which are given by id."""
@@ -222,7 +243,7 @@ class Documents[T]:
 
     def required(self, key: Key) -> Stored:
         """Return the latest version of the document that a key names. Raises DocumentDoesNotExist."""
-        stored = self.find(key, self.database.backend.read_latest, is_for_write=True)
+        stored = self.find(key, is_latest=True, is_for_write=True)
         if stored is None:
             raise self.missing(key)
         return stored
@@ -230,20 +251,22 @@ class Documents[T]:
     def missing(self, key: Key) -> DocumentDoesNotExist:
         return DocumentDoesNotExist(f"document '{self.id_of(key)}' does not exist{self.name and ' in '}{self.name}")
 
-    def find_many(self, keys: Iterable[Key], is_for_write: bool = False) -> list[Stored | None]:
+    def find_many(self, given_keys: Iterable[Key], is_for_write: bool = False) -> list[Stored | None]:
         """Read the documents of some keys in one request. With `is_for_write`, ask the node that the write will
         go to.
         """
-        ids_by_key = [self.ids_for(key) for key in keys]
-        load = Load(tuple({folded(id): id for ids in ids_by_key for id in ids}.values()))
-        if not ids_by_key:
+        if not (ids_by_key := list(map(self.ids_for, given_keys))):
             return []
+        versions = self._load([id for ids in ids_by_key for id in ids], is_for_write, is_for_write)
+        return [_first_named(ids, versions) for ids in ids_by_key]
+
+    def _load(self, ids: Sequence[str], is_latest: bool, is_for_write: bool) -> dict[str, Stored]:
+        """Return the documents of this collection that have some ids in any spelling, by their folded ids."""
         backend = self.database.backend
-        text = backend.ask_latest(load) if is_for_write else backend.ask([load])[0]
+        text = backend.ask_latest(_load_of(ids)) if is_latest else backend.ask([_load_of(ids)])[0]
         versions = list(filter(self.is_in_collection, filter(None, map(received, read_answer(text).results))))
         expired_ids = self.settle_expiry(versions, is_for_write)
-        by_id = {folded(stored.id): stored for stored in versions if stored.id not in expired_ids}
-        return [by_id.get(folded(ids[0])) or by_id.get(folded(ids[-1])) for ids in ids_by_key]
+        return {folded(stored.id): stored for stored in versions if stored.id not in expired_ids}
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
         """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""
@@ -285,17 +308,21 @@ class Documents[T]:
     # ---- writes
 
     def body_for(self, value: Any, members: Members | bytes, id: str) -> bytes:
-        """Return the JSON with which to store a value under an id, and write that id into the value's own field for it.
+        """Return the JSON with which to store a value under an id, and call `note_id`.
 
         `members` is the result of `Model.members`, or the bytes from its fast path `Model.usual_text`.
         """
         if isinstance(members, bytes):
-            if (attribute := self.model.id_attribute) is None or getattr(value, attribute, None) == id:
+            if self.model.has_key_of(value, id, self.prefix):
                 return members[:-1] + self._ending
             members = members_of(members)
         stop_if_cancelled(begins_write=False)
-        self.model.note_id(value, members, id)
+        self.note_id(value, members, id)
         return body_of(members, self.name)
+
+    def note_id(self, value: Any, members: Members, id: str) -> None:
+        """Write an id into the field that a value and its `members` have for it, unless that names the id already."""
+        self.model.note_id(value, members, id, self.prefix)
 
     def update(
         self,
@@ -411,6 +438,24 @@ class Documents[T]:
     def object_of(self, written: Written, body: bytes) -> T:
         """Return the object for the version that was just written."""
         return self.model.read(ReceivedDocument.written(written, body))
+
+
+def _once_for_all_spellings(read: Callable[[str], Stored | None]) -> Callable[[str], Stored | None]:
+    """Return a function like `read` that makes no second request for another spelling of an id."""
+    versions: dict[str, Stored | None] = {}
+    return lambda id: versions[key] if (key := folded(id)) in versions else versions.setdefault(key, read(id))
+
+
+def _load_of(ids: Iterable[str]) -> Load:
+    return Load(tuple({folded(id): id for id in ids}.values()))
+
+
+def _first_named(ids: Iterable[str], versions: Mapping[str, Stored]) -> Stored | None:
+    """Return the document of the first of some ids that has one. `versions` has documents by their folded ids."""
+    for id in ids:
+        if (stored := versions.get(folded(id))) is not None and is_same_id(id, stored):
+            return stored
+    return None
 
 
 def _metadata_of(value: Any) -> Members:

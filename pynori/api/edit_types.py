@@ -16,6 +16,7 @@ from uuid import UUID
 import msgspec
 
 from pynori.api.mapping import shapes
+from pynori.api.mapping.id_fields import find_id_field, is_numbered
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import Model
 from pynori.api.values import registered
@@ -71,7 +72,12 @@ def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None
     if shape in outer or is_foreign or not _only_converts(shape):
         raise NeedsClient
     fields = (field for field in shape.fields if field.attribute != id_attribute)
-    properties = [(field.name, _type(field.kind, (*outer, shape)), _may_be_missing(shape, field)) for field in fields]
+    # A document without an integer id is read with the number in its id, which only the client does.
+    numbered = None if outer or (id_field := find_id_field(shape)) is None or not is_numbered(id_field) else id_field
+    properties = [
+        (field.name, _type(field.kind, (*outer, shape)), field is not numbered and _may_be_missing(shape, field))
+        for field in fields
+    ]
     # No value fits an empty choice, so the writer leaves a document that has a former name to the client.
     properties += [(name, ("choice", ()), True) for field in shape.fields for name in field.other_names]
     return "class", properties

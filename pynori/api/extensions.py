@@ -16,7 +16,7 @@ from pynori import limits
 from pynori.api.backend import Operations
 from pynori.api.document import METADATA, decode, members_of
 from pynori.api.documents import Documents
-from pynori.api.models import Key
+from pynori.api.keys import Key
 from pynori.api.names import folded
 from pynori.api.shield import Shield
 from pynori.api.write_order import ordered, stop_if_cancelled
@@ -95,10 +95,11 @@ class IndexState(NamedTuple):
 class _OfDocument:
     def __init__(self, documents: Documents[Any], key: Key) -> None:
         self._documents = documents
-        self._key = documents.id_of(key)
+        self._key = key
+        self._new_id = documents.id_of(key)
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({self._key!r})"
+        return f"{type(self).__name__}({self._new_id!r})"
 
     @property
     def _operations(self) -> Operations:

@@ -5,7 +5,8 @@ attrs, msgspec and pydantic models, with the help of `mapping/`. It follows thre
 
 - Whatever is stored for an object is first read back, so that a value either comes back equal or is refused.
 - An update changes only the properties that the program has changed. The rest stays as it is stored.
-- A field `id` of the class is the id of the document. It is also stored like any other field, so RQL can name it.
+- A field `id` of the class names the document: it has the key that the program has put there, or else the id. It is
+  also stored like any other field, so RQL can name it.
 
 Some terms recur. *Members* are the top-level properties of a document, mostly as undecoded JSON. A `Shape` describes a
 class. A class is *passive* if it has no code, such as a validator, that could check or change a field. A document is
@@ -22,8 +23,7 @@ from decimal import Decimal
 from functools import cached_property, lru_cache, partial
 from itertools import repeat
 from operator import contains, eq
-from typing import TYPE_CHECKING, Any, TypeVar, get_args
-from uuid import UUID
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -38,6 +38,7 @@ from pynori.api.document import (
     members_of,
     unwritable,
 )
+from pynori.api.keys import Key, is_key_of, number_of
 from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
 from pynori.api.mapping.aliases import check_aliases, drop_other_names
 from pynori.api.mapping.contents import shapes_within
@@ -45,7 +46,7 @@ from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.defaults import set_defaults
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.id_fields import find_id_field, warn_if_hidden, warn_if_misplaced
+from pynori.api.mapping.id_fields import find_id_field, is_numbered, warn_if_hidden, warn_if_misplaced
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.marks import CLASS, marks_in_root
@@ -56,20 +57,20 @@ from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.mapping.upgrades import with_upgraded_fields
 from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.object_text import is_written_alike, object_text
 from pynori.api.records import ReceivedDocument
-from pynori.api.untyped import encode_all_untyped, encode_untyped
+from pynori.api.untyped import encode_all_untyped
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
+from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.threadsafe.cache import LruCache
-from pynori.runtime.time.builtin import Builtin
 
 if TYPE_CHECKING:
     from pynori.api.mapping.vector_batch import VectorBatch
     from pynori.api.records import Stored
 
 T = TypeVar("T")
-Key = str | int | UUID  # a whole id, or what follows the prefix of its collection
 
 
 class Model[T]:
@@ -83,6 +84,7 @@ class Model[T]:
     is_passive = True  # Whether all of its classes are passive.
     id_attribute: str | None = None  # The string field that receives the id of the document.
     has_id = True  # a value may carry its id
+    numbers_ids = False  # Its id field is `int | None`, so a generated key is an integer.
 
     def read(self, stored: Stored) -> T:
         """Return the object for a stored document. Raises DocumentDoesNotFit."""
@@ -159,13 +161,13 @@ class Model[T]:
 
     def dump(self, value: Any) -> Members:
         """Return the JSON of each property of a value, without reading it back. Raises InvalidArgument."""
-        return members_of(_object_text(value, None))
+        return members_of(object_text(value, None))
 
     def usual_text(self, value: Any) -> bytes | None:
         """The fast path of `members`. Return the JSON of a value that has properties and no metadata, and otherwise
         None.
         """
-        text = _object_text(value, None) if type(value) is dict and METADATA not in value else b"{}"
+        text = object_text(value, None) if type(value) is dict and METADATA not in value else b"{}"
         return None if text == b"{}" else text
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
@@ -276,8 +278,16 @@ class Model[T]:
         """
         return None
 
-    def note_id(self, value: Any, members: Members, id: str) -> None:
-        """Write the id into the field that the value has for it."""
+    def has_key_of(self, value: Any, id: str, prefix: str) -> bool:
+        """Return whether `note_id` has nothing to write for an object."""
+        return True
+
+    def note_id(self, value: Any, members: Members, id: str, prefix: str) -> None:
+        """Write an id, or its number, into the field that a value has for it, unless that names the id already."""
+
+    def read_id(self, stored_key: Any, id: str, prefix: str) -> Key:
+        """Return what a string id field has in the object of a document, given the value that is stored for it."""
+        return id
 
     def id_fields(self) -> tuple[str, str]:
         """Return the stored names of the fields that `note_id` and `note_fixed_id` write, each "" if there is none."""
@@ -321,9 +331,12 @@ class ClassModel(Model[T]):
         self._id = find_id_field(self.shapes[0])
         self.has_id = self._id is not None
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
-        # A string field receives the document's whole id. A number or a UUID is stored as the program has set it.
+        # A string field can receive the document's whole id. A number or a UUID is stored as the program has set it.
         self._id_is_text = any(shapes.bare(id_kind) in (str, Any) for id_kind in id_kinds)
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
+        bare_kinds = list(map(shapes.bare, id_kinds))
+        self._id_takes_integers = int in bare_kinds or Any in bare_kinds
+        self.numbers_ids = self._id is not None and is_numbered(self._id)
         config = getattr(kind, "model_config", {})
         # The class, if it can be loaded from a document's whole JSON because it ignores `@metadata`. Otherwise None.
         self._reads_whole = (
@@ -335,7 +348,7 @@ class ClassModel(Model[T]):
         # The class, if the JSON that pydantic writes for it can be stored as it is. Otherwise None.
         self._self_serializing_class = (
             kind
-            if is_pydantic(kind) and not self._has_marks and all(map(_is_simple, shapes.types_within(kind)))
+            if is_pydantic(kind) and not self._has_marks and all(map(is_written_alike, shapes.types_within(kind)))
             else None
         )
 
@@ -349,19 +362,41 @@ class ClassModel(Model[T]):
                 if type(loaded) is self._reads_whole:
                     if self._id is None:
                         return loaded
-                    if not self._id_is_text:
+                    key = getattr(loaded, self._id.attribute, None)
+                    if self._id_is_text:
+                        if key == (id := stored.id) or is_key_of(id_prefix(stored.collection), key, id):
+                            return loaded
+                    elif key is not None:
                         warn_if_misplaced(self._id, loaded, stored)
                         return loaded
-                    if getattr(loaded, self._id.attribute, None) == stored.id:
-                        return loaded
+        return self._read_members(stored)
+
+    def _read_members(self, stored: Stored) -> T:
+        """The general path of `read`, which also gives the id field its value."""
         members = members_of(stored.json)
         members.pop(METADATA, None)
-        loaded = self._build_object(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
-        if self._id is not None and self._id_is_text:
-            warn_if_hidden(self._id, members.get(self._id.name), stored)
-        elif self._id is not None:
-            warn_if_misplaced(self._id, loaded, stored)
+        what = f"document '{stored.id}'" if stored.id else "a result"
+        if self._id is None or not stored.id:
+            return self._build_object(members, stored.id, what)
+        text = members.get(self._id.name)
+        if self._id_is_text:
+            members[self._id.name] = key = self.read_id(_decoded(text), stored.id, id_prefix(stored.collection))
+            loaded = self._build_object(members, stored.id, what)
+            if key == stored.id:
+                warn_if_hidden(self._id, text, stored)
+            return loaded
+        if self.numbers_ids and text is None:
+            self.note_id(None, members, stored.id, id_prefix(stored.collection))
+        loaded = self._build_object(members, stored.id, what)
+        warn_if_misplaced(self._id, loaded, stored)
         return loaded
+
+    def read_id(self, stored_key: Any, id: str, prefix: str) -> Key:
+        return stored_key if self._fits_id(stored_key) and is_key_of(prefix, stored_key, id) else id
+
+    def _fits_id(self, key: object) -> bool:
+        """Return whether a string id field can hold a decoded JSON value."""
+        return type(key) is str or (type(key) is int and self._id_takes_integers)
 
     def current(self, members: Members) -> Members:
         return self._form.of_members(members)
@@ -408,7 +443,7 @@ class ClassModel(Model[T]):
         return any(shapes.is_a(kind, Set) for kind in shapes.types_within(self.kind))
 
     def _text_of(self, value: Any) -> bytes:
-        return _object_text(value, self._dump, type(value) is self._self_serializing_class)
+        return object_text(value, self._dump, type(value) is self._self_serializing_class)
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
         members = members_of(self._form.of_text(stored.json))
@@ -423,7 +458,10 @@ class ClassModel(Model[T]):
                     values[field.attribute] = decode(bytes(members[field.name]))
             elif field.default is not None:
                 values[field.attribute] = field.default()
-        return values if self.id_attribute is None else values | {self.id_attribute: stored.id}
+        if self._id is not None and self._id_is_text:
+            stored_key = _decoded(members.get(self._id.name))
+            values[self._id.attribute] = self.read_id(stored_key, stored.id, id_prefix(stored.collection))
+        return values
 
     def is_foreign(self, stored: Stored) -> bool:
         mark = self._other_class_name(stored)
@@ -479,12 +517,14 @@ class ClassModel(Model[T]):
         return list(filter(None, (relatives.tag_of(shape) for base in self.shapes for shape in base.family())))
 
     def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
-        """Build an object from properties, with `id` in its id field unless that is "".
+        """Build an object from properties, with `id` in its id field unless that is "" or the field has a part of it.
 
         Raises DocumentDoesNotFit, whose message begins with `what`.
         """
         if id and self._id is not None and self._id_is_text:
-            members = {**members, self._id.name: id}
+            key = _decoded(members.get(self._id.name))
+            if not (self._fits_id(key) and key != "" and folded(str(key)) in folded(id)):
+                members = {**members, self._id.name: id}
         try:
             loaded: T = self._load(to_json(members))
         except codec.MISFITS as error:
@@ -503,7 +543,7 @@ class ClassModel(Model[T]):
 
     def dump(self, value: Any) -> Members:
         self._require_good_aliases()
-        return members_of(_object_text(value, self._dump, type(value) is self._self_serializing_class))
+        return members_of(object_text(value, self._dump, type(value) is self._self_serializing_class))
 
     def members(self, value: Any) -> Members:
         """Return the properties to store, after checking that they are read back as the value. Raises
@@ -544,7 +584,7 @@ class ClassModel(Model[T]):
         """Return the JSON of an object of exactly this class if it is read back equal, and otherwise None."""
         if type(value) is not self._reads_whole or not self._has_good_aliases:
             return None
-        text = _object_text(value, self._dump, type(value) is self._self_serializing_class)
+        text = object_text(value, self._dump, type(value) is self._self_serializing_class)
         try:
             read_value = self._load(text)
         except codec.MISFITS:
@@ -563,7 +603,7 @@ class ClassModel(Model[T]):
                 dump = None if dumpers.needs_no_dumper(self.shapes[0]) else self._dump
                 texts = list(map(to_json, values if dump is None else map(dump, values)))
             else:
-                texts = [_object_text(value, self._dump, writes_itself=True) for value in values]
+                texts = [object_text(value, self._dump, writes_itself=True) for value in values]
             have_survived = all(map(eq, values, map(self._load, texts)))
         except Exception:  # Storing them one by one raises it again, for the right value.
             return None
@@ -692,8 +732,8 @@ class ClassModel(Model[T]):
         fields = {field.attribute: converted_field(field, fields[field.attribute]) for field in target_fields}
         new_members = {field.name: self.field_text(field, fields[field.attribute]) for field in target_fields}
         if self._id and self._id.name in new_members:
-            current_id = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
-            if bytes(new_members[self._id.name]) != current_id:
+            new_id = _decoded(new_members[self._id.name])
+            if new_id != _decoded(stored.get(self._id.name)) and not (self._id_is_text and new_id == id):
                 raise InvalidArgument(
                     "an update cannot change the id. Put the object under a new id and delete the old."
                 )
@@ -817,22 +857,33 @@ class ClassModel(Model[T]):
             key = match_keys(self.shapes, self.shapes[0], value).get(self._id.name)
         else:
             key = getattr(value, self._id.attribute, None)
-        if key is None and not self._id_is_text:
+        if key is None and not (self._id_is_text or self.numbers_ids):
             raise InvalidArgument(
-                f"generated ids are strings. Set {self._title}.{self._id.attribute} or declare it `str | None`."
+                f"{self._title}.{self._id.attribute} cannot hold a generated id. Set it, or declare it `str | None` or "
+                "`int | None`."
             )
         return None if key == "" else key
 
     def fixed_key_of(self, value: Any) -> Key | None:
         return None if self._id is None or self._id_is_text else getattr(value, self._id.attribute, None)
 
-    def note_id(self, value: Any, members: Members, id: str) -> None:
-        if self._id is not None and self._id_is_text:
-            members[self._id.name] = id
-            try:
-                setattr(value, self._id.attribute, id)
-            except AttributeError, ValueError:  # a frozen object stays as it is
-                return
+    def has_key_of(self, value: Any, id: str, prefix: str) -> bool:
+        if self._id is None or not (self._id_is_text or self.numbers_ids):
+            return True
+        return is_key_of(prefix, getattr(value, self._id.attribute, None), id)
+
+    def note_id(self, value: Any, members: Members, id: str, prefix: str) -> None:
+        key = id if self._id_is_text else number_of(prefix, id) if self.numbers_ids else None
+        if self._id is None or key is None:
+            return
+        if not is_key_of(prefix, _decoded(members.get(self._id.name)), id):
+            members[self._id.name] = key
+        if is_key_of(prefix, getattr(value, self._id.attribute, None), id):
+            return
+        try:
+            setattr(value, self._id.attribute, key)
+        except AttributeError, ValueError:  # a frozen object stays as it is
+            return
 
     def note_fixed_id(self, value: Any, members: Members, stored: Members) -> None:
         if self._id is not None and not self._id_is_text and self._id.name in stored:
@@ -845,7 +896,7 @@ class ClassModel(Model[T]):
         return (name, "") if self._id_is_text else ("", name)
 
     def forget_id(self, value: Any) -> None:
-        if self._id is not None and self._id_is_text:
+        if self._id is not None and (self._id_is_text or self.numbers_ids):
             with contextlib.suppress(AttributeError, ValueError):
                 setattr(value, self._id.attribute, "" if shapes.bare(self._id.kind) is str else None)
 
@@ -931,52 +982,11 @@ def _has_factory(shape: Shape) -> bool:
     return any(factory not in (None, list, dict, set, frozenset, tuple) for factory in factories)
 
 
+def _decoded(member: Any) -> Any:
+    """Return the value of one of the `Members`, which may be JSON or a value already."""
+    return decode(member) if isinstance(member, msgspec.Raw) else member
+
+
 def _describe_updated(id: str) -> str:
     """Return how an error message refers to the result of an update."""
     return f"the updated document '{id}'" if id else "the updated value"
-
-
-def _is_simple(kind: Any) -> bool:
-    """Return whether pydantic writes a type exactly as this API stores it. The types inside it are not checked."""
-    is_container = shapes.is_sequence(kind) or shapes.is_mapping(kind) or shapes.options_of(kind) != [kind]
-    return (
-        kind in (str, int, float, bool, type(None), Builtin.DATE, Builtin.DATETIME, UUID)
-        or (is_container and bool(get_args(kind)))
-        or (
-            is_pydantic(kind)
-            and kind.model_config.get("extra") != "allow"
-            and "ser_json_inf_nan" not in kind.model_config
-            and not any(field.is_custom for field in getattr(shape_of(kind), "fields", ()))
-        )
-    )
-
-
-def _object_text(value: Any, dump: dumpers.Dumper | None, writes_itself: bool = False) -> bytes:
-    """Return the JSON of a value, which must be an object. With `writes_itself`, pydantic's serializer may be used."""
-    try:
-        prepared = value if dump is None else dump(value)
-        if writes_itself and prepared is value:
-            text: bytes = value.model_dump_json(by_alias=True, round_trip=True).encode()
-        else:
-            text = encode_untyped(value) if dump is None else to_json(prepared)
-    except (TypeError, ValueError, RecursionError) as error:
-        raise unwritable(f"{error}{_unwritable_field_hint(value, error)}") from error
-    if not text.startswith(b"{"):
-        raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
-    return text
-
-
-def _unwritable_field_hint(value: Any, error: Exception) -> str:
-    """Return a suffix for an error message that names the first field which cannot be written, or ""."""
-    if " - in `" in str(error) or isinstance(error, RecursionError):
-        return ""
-    shape = shape_of(type(value))
-    fields = {field.attribute: shape.value_of(value, field) for field in shape.fields} if shape else value
-    if not isinstance(fields, Mapping):
-        return ""
-    for name, field_value in fields.items():
-        try:
-            to_json({"": field_value} if field_value is not msgspec.UNSET else None)
-        except TypeError, ValueError, RecursionError:
-            return f" - in `{name}`"
-    return ""

@@ -90,7 +90,7 @@ def rename(
     if is_taken and has_documents:
         _refuse_other_migrations(database, old_name, new_name)
     if has_documents and not (has_begun or full_ids):
-        _refuse_short_keys(documents, new_name)
+        _refuse_chosen_keys(documents, new_name)
     if has_documents:
         _refuse_other_settings(database.backend.operations, old_name, new_name, is_taken)
     if is_taken and has_documents:
@@ -143,19 +143,19 @@ def _refuse_unsafe(documents: Documents[Any], new_name: str) -> None:
     _, key_field = documents.model.id_fields()
     if key_field and folded(id_prefix(new_name)) != folded(documents.prefix):
         raise InvalidArgument(
-            f"rename() keeps the ids, so the short keys in '{key_field}' would no longer find their documents. "
+            f"rename() keeps the ids, so the keys in '{key_field}' would no longer find their documents. "
             f"Keep the name instead, as in db.collection(NewClass, {documents.name!r})."
         )
 
 
-def _refuse_short_keys(documents: Documents[Any], new_name: str) -> None:
+def _refuse_chosen_keys(documents: Documents[Any], new_name: str) -> None:
     """Refuse ids that consist of the old prefix and a key that the program has chosen, and may use again."""
     prefix = folded(documents.prefix)
     for id in map(folded, _everything_in(documents.database, documents.name).ids_in(ALWAYS)):
         key = id.removeprefix(prefix)
-        if key != id and "/" not in key and not _GENERATED_KEY.fullmatch(key):
+        if key != id and not _GENERATED_KEY.fullmatch(key.rpartition("/")[2]):
             raise InvalidArgument(
-                f"rename() keeps the ids, so short keys such as '{key}' would not find '{id}' in '{new_name}', and "
+                f"rename() keeps the ids, so keys such as '{key}' would not find '{id}' in '{new_name}', and "
                 "a put would create a second document. If your programs use only full ids, pass full_ids=True."
             )
 

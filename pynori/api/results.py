@@ -15,8 +15,9 @@ import msgspec
 from pynori import limits
 from pynori.api import frameworks
 from pynori.api.document import Document, decode
+from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.decimals import has_decimals, read_exactly
-from pynori.api.models import Key, model_of
+from pynori.api.models import model_of
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Answer as Answer
@@ -220,18 +221,24 @@ class Results[T]:
         """
         if id is None or id == "":
             return None
-        ids = [str(id)] if "/" in str(id) else [str(id), f"{prefix_of(kind)}{id}"]
-        if not isinstance(id, str):  # For a number or a UUID, the id with the prefix comes first.
-            ids.reverse()
+        prefix = prefix_of(kind)
+        ids = ids_for(prefix, id) if prefix else [str(id)]
         texts = [self._included_texts.get(folded(full_id)) for full_id in ids]
-        for stored in (received(text) for text in texts if text is not None):
-            if stored is not None:
-                related: Other | None = self.read_related(kind, stored)
-                return related
-        if any(text is None for text in texts):
+        versions = (None if text is None else received(text) for text in texts)
+        named = [
+            stored for full_id, stored in zip(ids, versions, strict=True) if stored and is_same_id(full_id, stored)
+        ]
+        if named:
+            # The class may be stored under another name than its default one, so any collection will do.
+            stored = next(
+                (stored for stored in named if folded(id_prefix(stored.collection)) == folded(prefix)), named[0]
+            )
+            related: Other | None = self.read_related(kind, stored)
+            return related
+        if None in (texts[:1] if "/" in str(id) else texts):
             raise InvalidArgument(
                 f"the document {id!r:.60} was not included. Name its field in the selection's include(), with "
-                f"of={kind.__name__} for short keys."
+                f"of={kind.__name__} for keys."
             )
         return None
 

@@ -31,6 +31,7 @@ from pynori.api.column_paths import Names, current_names, find_names, refuse_ove
 from pynori.api.copied_cells import has_kept_parts
 from pynori.api.document import ID_COLUMNS, METADATA, Members, body_of, decode, members_of, stored_members
 from pynori.api.documents import Documents
+from pynori.api.keys import Key
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS
@@ -39,7 +40,7 @@ from pynori.api.mapping.microseconds import without_nanoseconds
 from pynori.api.mapping.origins import Origin, is_object
 from pynori.api.mapping.reading_back import shown_text
 from pynori.api.mapping.vector import as_vector
-from pynori.api.models import DICTS, Key, Model, field_loader
+from pynori.api.models import DICTS, Model, field_loader
 from pynori.api.names import folded, quoted
 from pynori.api.new_rows import NewRows, without_padding
 from pynori.api.records import ReceivedDocument

@@ -11,7 +11,7 @@ from pynori.api.backend import Backend
 from pynori.api.bulk import key_in
 from pynori.api.cells import Row
 from pynori.api.documents import Documents
-from pynori.api.models import Key
+from pynori.api.keys import Key
 from pynori.api.names import folded
 from pynori.errors import InvalidArgument
 from pynori.rql import parse

@@ -18,7 +18,7 @@ from copy import deepcopy
 from decimal import Decimal
 from functools import cached_property, partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
 
 import msgspec
 
@@ -35,7 +35,7 @@ from pynori.api.expiries import Expiries
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.inline import NeedsThread, run_inline
-from pynori.api.models import Key
+from pynori.api.keys import Key, are_same_ids, collision, is_key_of, is_same_id
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
@@ -222,7 +222,7 @@ class Session:
         self._begin_request()
         stored = self._database.backend.read_latest(tracked.id)
         self._note({folded(tracked.id): stored})
-        if stored is None or not collection.holds(stored):
+        if stored is None or not is_same_id(tracked.id, stored) or not collection.holds(stored):
             raise collection.missing(tracked.id)
         with self._undo_log.record(value):
             replace_state(value, collection.model.read(stored))
@@ -242,8 +242,10 @@ class Session:
         objects.
         """
         collection = self._collection(kind)
-        ids_by_key = [collection.ids_for(key) for key in keys]  # A short key may name either of two ids.
-        ids_to_load = {folded(id): id for ids in ids_by_key for id in ids if include or not self._has(folded(id))}
+        ids_by_key = list(map(collection.ids_for, keys))
+        ids_to_load = {
+            folded(id): id for ids in ids_by_key for id in (ids if include else self._unknown(collection, ids))
+        }
         paths = (include,) if isinstance(include, str) else tuple(include)
         get_response = self._later(Load(tuple(ids_to_load.values()), paths)) if ids_to_load else None
 
@@ -257,8 +259,28 @@ class Session:
 
         return objects
 
-    def _has(self, key: str) -> bool:
-        return key in self._tracked or key in self._known or key in self._deleted
+    def _unknown(self, collection: Documents[Any], ids: Sequence[str]) -> list[str]:
+        """Return those of a key's ids that have to be loaded. One that has a document makes the later ones needless."""
+        unknown = []
+        for id in ids:
+            key = folded(id)
+            deletion = self._deleted.get(key)
+            if not (key in self._tracked or key in self._known or (deletion and deletion[0].id == id)):
+                unknown.append(id)
+            elif self._object_among(collection, [id]) is not None:
+                break
+        return unknown
+
+    def _is_deleted(self, stored: Stored) -> bool:
+        deletion = self._deleted.get(folded(stored.id))
+        return deletion is not None and is_same_id(deletion[0].id, stored)
+
+    def _other_spelling(self, id: str) -> str:
+        """Return the id of the document that the session knows in the place of this one, or "" if there is none."""
+        if (tracked := self._tracked.get(folded(id))) is not None:
+            return "" if are_same_ids(tracked.collection.name, id, tracked.id) else tracked.id
+        stored = self._known.get(folded(id))
+        return "" if stored is None or is_same_id(id, stored) or self._is_deleted(stored) else stored.id
 
     def _note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         if included:
@@ -302,7 +324,7 @@ class Session:
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         """Return the session's object for the first of these ids that has one, or None."""
         for id in ids:
-            if (value := self._object_at(collection, folded(id))) is not None:
+            if not self._other_spelling(id) and (value := self._object_at(collection, folded(id))) is not None:
                 return value
         return None
 
@@ -317,7 +339,7 @@ class Session:
                 raise InvalidArgument(f"'{tracked.id}' is already in the session as a {type(tracked.value).__name__}")
             return tracked.value
         stored = self._known.get(key)
-        if stored is None or key in self._deleted or not collection.is_in_collection(stored):
+        if stored is None or self._is_deleted(stored) or not collection.is_in_collection(stored):
             return None
         if not is_match and collection.has_expired(stored):
             return None
@@ -476,19 +498,22 @@ class Session:
         self._warn_if_ended()
         already_tracked = self._tracked_of(value)
         if already_tracked is not None:
-            if id is not None and folded(already_tracked.id) not in map(folded, already_tracked.collection.ids_for(id)):
+            if id is not None and not is_key_of(already_tracked.collection.prefix, id, already_tracked.id):
                 raise InvalidArgument(f"this object is already in the session as '{already_tracked.id}'")
             return already_tracked.id
         documents = self._collection_for(value, id, collection)
         whole_id = documents.given_id(value, id)
         is_generated = whole_id.endswith("/")
         if is_generated:
-            whole_id = self._database.backend.new_id(whole_id, self)
+            whole_id = documents.new_id(whole_id, self)
+            while self._is_tracked(whole_id):  # The program has chosen it for an object that is not saved yet.
+                whole_id = documents.new_id(whole_id[: whole_id.rfind("/") + 1], self)
+        self._require_own_spelling(documents, whole_id)
         if self._guards_reads:
             self._undo_log.watch(value)
-        documents.model.note_id(value, {}, whole_id)
+        documents.note_id(value, {}, whole_id)
         key = folded(whole_id)
-        self._deferred.discard(key)
+        self._deferred.discard(whole_id)
         if (earlier := self._tracked.get(key)) is not None:
             self._forget(earlier)
             earlier.value = value
@@ -505,6 +530,17 @@ class Session:
             stored = self._database.backend.read_latest(whole_id)
             tracked.expected = "" if stored is not None and documents.has_expired(stored) else None
         return whole_id
+
+    def _is_tracked(self, id: str) -> bool:
+        """Return whether the session has an object under any spelling of an id."""
+        return folded(id) in self._tracked
+
+    def _require_own_spelling(self, documents: Documents[Any], id: str) -> None:
+        """Raise KeyCollision if the session has an object, or has read a live document, under another spelling."""
+        if other_id := self._other_spelling(id):
+            stored = self._known.get(folded(id))
+            if self._is_tracked(id) or stored is None or not documents.has_expired(stored):
+                raise collision(other_id)
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
@@ -561,21 +597,65 @@ class Session:
                 update(self._required(value))
             return
         id = collection.existing_id(key, is_for_write=True)
-        if folded(id) in self._deleted or folded(id) in self._tracked:
+        deletion = self._deleted.get(folded(id))
+        if self._is_tracked(id) or (deletion and are_same_ids(collection.name, id, deletion[0].id)):
             raise collection.missing(key)
         self._deferred.add(collection, id, update)
 
-    def delete(self, what: object) -> None:
-        """Mark an object of this session, or the document with a full id, to be deleted by `save`."""
+    def delete(self, what: object, *, collection: Kind | None = None) -> None:
+        """Mark an object of this session, or a document, to be deleted by `save`.
+
+        Args:
+            what: The object, a full id, or with `collection` also a key.
+            collection: The class or collection. A document of another one is spared.
+
+        Raises:
+            InvalidArgument: A string without a slash has no `collection`, and is not the id of a document.
+        """
         self._warn_if_ended()
-        tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
-        if tracked is None:
-            self._deferred.discard(str(what))
-            self._deleted.setdefault(folded(str(what)), (Command(str(what), None), DocumentEvent(str(what), None, {})))
+        if collection is not None and self._tracked_of(what) is None:
+            documents = self._collection(collection)
+            self._delete_id(documents.existing_id(cast("Key", what), is_for_write=True), documents.name)
+        elif isinstance(what, str):
+            self._require_id(what)
+            self._delete_id(str.__str__(what), None)
+        else:
+            self._delete_object(self._required(what))
+
+    def _require_id(self, id: str) -> None:
+        """Refuse a string that may be a key, since a delete would take it for an id and do nothing."""
+        key = folded(id)
+        if "/" in id or key in self._tracked or key in self._deleted or self._known.get(key) is not None:
             return
+        if self._database.backend.head(id) is None:
+            raise InvalidArgument(f"no document has the id {id!r:.60}. To delete by a key, pass collection=.")
+
+    def _delete_id(self, id: str, collection: str | None) -> None:
+        key = folded(id)
+        if self._other_spelling(id):
+            return
+        if (tracked := self._tracked.get(key)) is not None:
+            if collection is None or folded(collection) == folded(tracked.collection.name):
+                self._delete_object(tracked)
+            return
+        earlier = self._deleted.get(key)
+        if collection is not None or (earlier and earlier[0].id != id):
+            # The session has one delete for all spellings of an id, and takes its document for gone.
+            stored = self._known.get(key) or self._database.backend.head(id)
+            if stored is not None and not (is_same_id(id, stored) and _is_in(stored, collection)):
+                return
+            if stored is not None and not self._is_deleted(stored):
+                self._deleted.pop(key, None)
+        self._deferred.discard(id)
+        self._deleted.setdefault(key, (Command(id, None, only_collection=collection), DocumentEvent(id, None, {})))
+
+    def _delete_object(self, tracked: Tracked) -> None:
         self._forget(tracked)
         if tracked.expected != "":  # Otherwise the object was never saved, and its id is known to be free.
-            self._deleted.setdefault(folded(tracked.id), (Command(tracked.id, None, tracked.expected), tracked.event()))
+            earlier = self._deleted.get(folded(tracked.id))
+            was_spared = earlier and tracked.expected and earlier[0].id != tracked.id  # by that of another spelling
+            if earlier is None or was_spared:
+                self._deleted[folded(tracked.id)] = Command(tracked.id, None, tracked.expected), tracked.event()
 
     def _forget(self, tracked: Tracked) -> None:
         del self._tracked[folded(tracked.id)], self._by_object[id(tracked.value)]
@@ -658,7 +738,10 @@ class Session:
         results = self._unconfirmed.commit(commits, commands, self._first_read)
         self._undo_log.clear()
         self._first_read = {}
-        self._known |= dict.fromkeys(self._deleted)
+        for (key, (command, _)), result in zip(self._deleted.items(), results, strict=False):
+            # A delete that has found nothing may have spared a document with another spelling.
+            if result.deleted or (key in self._known and not self._other_spelling(command.id)):
+                self._known[key] = None
         self._deleted.clear()
         for key in self._deferred.targets:
             self._known.pop(key, None)
@@ -739,7 +822,9 @@ class _Scope:
         """Return whether the session has deleted a document, and has not put it into its collection again."""
         key = folded(stored.id)
         tracked = self._session._tracked.get(key)
-        return key in self._session._deleted and (tracked is None or not tracked.collection.is_in_collection(stored))
+        return self._session._is_deleted(stored) and (
+            tracked is None or not tracked.collection.is_in_collection(stored)
+        )
 
     def assign(self, records: Sequence[object], assignments: Assignments) -> None:
         tracked = list(map(self._session._required, records))
@@ -751,6 +836,10 @@ class _Scope:
 
     def delete(self, record: object) -> None:
         self._session.delete(record)
+
+
+def _is_in(stored: Stored, collection: str | None) -> bool:
+    return collection is None or folded(stored.collection) == folded(collection)
 
 
 def _call(hooks: Iterable[Callable[[DocumentEvent], object]], event: DocumentEvent) -> None:

@@ -11,6 +11,8 @@ import msgspec
 
 from pynori.api.backend import Command
 from pynori.api.document import METADATA, WRITE_ID, decode
+from pynori.api.keys import is_same_id
+from pynori.api.names import folded
 from pynori.api.records import ReceivedResult, Stored
 from pynori.errors import OutcomeNotKnown, PynoriError, TimeoutExpired, UnknownOutcome
 from pynori.runtime.system.rand import SystemRand, guid
@@ -25,7 +27,8 @@ def shows(command: Command, stored: Stored | None) -> bool:
     """Return whether a document is as the command would have left it. `stored` is None if it does not exist."""
     if command.body is None or stored is None:
         return command.body is None and stored is None
-    return _content(command.body) == _content(stored.json)
+    has_other_spelling = folded(command.id) == folded(stored.id) and not is_same_id(command.id, stored)
+    return not has_other_spelling and _content(command.body) == _content(stored.json)
 
 
 def _content(text: bytes) -> bytes:

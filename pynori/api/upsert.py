@@ -20,7 +20,7 @@ from pynori.api import queries
 from pynori.api.backend import Command, Query, Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
-from pynori.api.models import Key
+from pynori.api.keys import Key, bare_id_of, is_same_id
 from pynori.api.names import is_possible_id
 from pynori.api.query_guards import QueryGuards
 from pynori.api.records import ReceivedDocument, Stored
@@ -35,6 +35,7 @@ from pynori.errors import (
     DocumentConflict,
     DocumentDoesNotFit,
     DuplicateValue,
+    KeyCollision,
 )
 
 
@@ -48,16 +49,16 @@ def upsert_in_database(
     database = documents.database
     model = documents.model
     database.declare(documents.name)
-    ids = [new_id] if key is None else documents.ids_for(key)
-    if not all(map(str.isprintable, ids)):  # A put has the error for an id that cannot be encoded.
+    id = new_id if key is None else documents.id_of(key)
+    if not is_possible_id(id):  # A put has the error for it.
         return None
-    free_id = ids[-1] if key is None or len(ids) > 1 else ""
-    body = documents.body_for(value, dict(members), ids[0])
+    free_id = id if key is None else bare_id_of(documents.prefix, key)
+    body = documents.body_for(value, dict(members), id)
     id_field, kept_field = model.id_fields()
-    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(body), ids[0], free_id, id_field, kept_field)
+    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(body), id, free_id, id_field, kept_field)
     upserted = None
     try:
-        if not database.needs_check(Command(ids[0], body)):
+        if not database.needs_check(Command(id, body)):
             stop_if_cancelled(begins_write=True)
             upserted = database.backend.upsert(request)
     finally:
@@ -65,9 +66,9 @@ def upsert_in_database(
             model.forget_id(value)
     if upserted is None:
         return None
-    model.note_id(value, {}, upserted.id)
     if upserted.kept_json:
         model.note_fixed_id(value, {}, {kept_field: upserted.kept_json.encode()})
+    documents.note_id(value, {}, upserted.id)
     return upserted.id
 
 
@@ -97,15 +98,14 @@ class Upsert:
         Replacing a document that has another value may be a rename or a collision of ids, so that gives a warning.
         """
         documents = self._documents
-        ids = documents.ids_for(key)
-        if not is_possible_id(ids[0]):  # The put has the error for it.
+        if not any(map(is_possible_id, documents.ids_for(key))):  # The put has the error for it.
             return put("")
         try:
-            id = ids[0] if len(ids) == 1 else documents.place_of(key)[0]
+            [id], _ = documents.places_of([key], reads_all=True)
             stored = self._database.backend.read_latest(id)
         except DocumentConflict:  # The put resolves it.
             return put(None)
-        if stored is None or documents.sweep(stored):
+        if stored is None or documents.sweep(stored) or not is_same_id(id, stored):
             return put("")
         # The put itself refuses a document of another collection.
         if not documents.is_in_collection(stored) or self._has_value(stored):
@@ -147,7 +147,7 @@ class Upsert:
             if error.has_more_owners and tuple(error.fields) == self._fields:
                 raise
             duplicate = error
-        except AlreadyExists, CollectionMismatch:  # The object's own id counts only without an owner.
+        except AlreadyExists, CollectionMismatch, KeyCollision:  # The object's own id counts only without an owner.
             if (owner := self._find_owner()) is None:
                 raise
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))

@@ -28,8 +28,8 @@ from pynori.api.columns import json_text
 from pynori.api.copied_cells import CopiedCells
 from pynori.api.document import ID_COLUMNS, decode
 from pynori.api.documents import Documents
+from pynori.api.keys import Key
 from pynori.api.mapping import shapes
-from pynori.api.models import Key
 from pynori.api.names import folded
 from pynori.api.new_rows import NewRows
 from pynori.api.records import ReceivedDocument, metadata_of
@@ -137,7 +137,7 @@ def _select(rows: Iterable[Row], columns: list[str], other_names: dict[str, tupl
 
 
 def _name_of(key: Key) -> str:
-    return folded(str(key))
+    return str(key)
 
 
 class Original:
@@ -342,19 +342,21 @@ class WriteBack(BulkPut):
         for number, row in enumerate(rows, first_row):
             self._row = number
             keys.append(key_in(self._id_column, row, None))
-            self._check_spelling(keys[-1])
+            documents.require_whole(keys[-1])
         if self._original is not None:
             self._original.note_copies(keys, rows)
         with self._about_next(len(rows)):
             versions = documents.find_many(keys, is_for_write=True)
             new_keys = [key for key, stored in zip(keys, versions, strict=True) if stored is None]
-            transaction = backend.transaction(self._free_other_ids(new_keys, self._with_other_ids(new_keys)))
+            new_ids, checks = documents.places_of(new_keys, reads_all=False)
+        transaction = backend.transaction(checks)
+        unused_ids = iter(new_ids)
         commands: dict[str, Command] = {}
         ids: list[str] = []
         size_bytes = 0
         for number, (key, row, stored) in enumerate(zip(keys, rows, versions, strict=True), first_row):
             self._row = number
-            id = self._ids_for(key)[0] if stored is None else stored.id
+            id = next(unused_ids) if stored is None else stored.id
             expected = "" if stored is None else stored.change_vector
             if earlier := commands.get(id):  # A second row for a document is merged with the result of the first.
                 stored = ReceivedDocument(id, "", documents.name, "", "", earlier.body or b"")
@@ -392,7 +394,7 @@ class WriteBack(BulkPut):
         }
         values = nest_cells(cells, self._resolve)
         members = dict(self._documents.model.members(self._new_rows.restore(values)))
-        if self._id_column in ID_COLUMNS and "/" in str(key):
+        if self._id_column in ID_COLUMNS and key == id:
             members.pop(self._id_column, None)
         return self._documents.body_for(None, members, id)
 

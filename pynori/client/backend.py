@@ -169,6 +169,8 @@ class ServerBackend(Backend):
             if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
                 target = f"{self._root}/docs?id={escape(ids[0])}{includes}"
                 return Call("GET", target, document_id="" if includes else ids[0], is_load=True)
+            if len(ids) == 2 and all(ids) and len(ids[0]) + len(ids[1]) <= URL_ID_LENGTH_MAX:  # those of one key
+                return Call("GET", f"{self._root}/docs?id={escape(ids[0])}&id={escape(ids[1])}{includes}", is_load=True)
             body = msgspec.json.encode({"Ids": ids})
         except (TypeError, UnicodeEncodeError) as error:
             raise InvalidArgument(f"an id must be a valid string: {error}") from error
@@ -311,6 +313,10 @@ class ServerBackend(Backend):
     def has_one_writer(self) -> bool:
         return self._edits.are_possible
 
+    @property
+    def is_sharded(self) -> bool:
+        return self.router.is_sharded
+
     def edit(self, edit: Edit) -> Edited | None:
         self.router.check_open()
         try:
@@ -385,8 +391,8 @@ class ServerBackend(Backend):
         The base class's method takes over for reserved unique fields, and for values that a script cannot add
         exactly (9e15 is just below 2**53).
         """
-        values: dict[str, Any] = {"collection": folded(collection), "write": writes.new_write_id()}
-        script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
+        values: dict[str, Any] = {"id": id, "collection": folded(collection), "write": writes.new_write_id()}
+        script = ["if (id(this) !== $id || this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
         for number, amount in enumerate(amounts):
             values |= zip((f"name{number}", f"by{number}", f"first{number}"), amount, strict=True)
             script.append(f"var held{number} = this[$name{number}] ?? $first{number};")
@@ -415,15 +421,17 @@ class ServerBackend(Backend):
             return None
         return super().increment(id, collection, amounts)
 
-    def new_id(self, prefix: str, waiting_in: object = None) -> str:
-        return self._ids.take(prefix, 1)[0] if waiting_in is None else self._ids.take_free(prefix, waiting_in)
+    def new_id(self, prefix: str, waiting_in: object = None, is_tagged: bool = True) -> str:
+        if waiting_in is None:
+            return self._ids.take(prefix, 1, is_tagged)[0]
+        return self._ids.take_free(prefix, waiting_in, is_tagged)
 
-    def new_ids(self, prefix: str, count: int) -> list[str]:
-        return self._ids.take(prefix, count)
+    def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
+        return self._ids.take(prefix, count, is_tagged)
 
-    def new_bulk_ids(self, prefix: str, count: int) -> list[str]:
+    def new_bulk_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         shards = self.router.shards
-        generate = partial(self.new_ids, prefix)
+        generate = partial(self.new_ids, prefix, is_tagged=is_tagged)
         return generate(count) if shards is None else shards.take_ids_of_one(generate, count)
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:

@@ -51,14 +51,26 @@ def _reason(client: HttpClient, database: str, operation_id: int, error: Request
     return RequestFailed(error.status, str(result.get("Type") or error.wire_name), str(result["Message"]))
 
 
+def ids_in(prefix: str, numbers: range, tag: str) -> list[str]:
+    """Return the ids for some numbers of a range."""
+    suffix = f"-{tag}" if tag else ""
+    return [f"{prefix}{number}{suffix}" for number in numbers]
+
+
 class JsonGetter(Protocol):
     def get_json(self, path: str) -> Any: ...
 
 
 class IdRanges:
-    """New ids of one collection, such as `people/1-A`. The server gives each range of numbers to one client only."""
+    """New ids of one collection, such as `people/1-A`. The server gives each range of numbers to one client only.
 
-    def __init__(self, client: JsonGetter, database: str, prefix: str, ranges: Iterable[IdRange] = ()) -> None:
+    Without `is_tagged`, the ids end with their number, and the tag of each range is "".
+    """
+
+    def __init__(
+        self, client: JsonGetter, database: str, prefix: str, ranges: Iterable[IdRange] = (), is_tagged: bool = True
+    ) -> None:
+        self._is_tagged = is_tagged
         self._client = client
         self._database = database
         self._prefix = prefix  # "people/"
@@ -81,7 +93,7 @@ class IdRanges:
                 self.taken.append(self.ranges[-1])
             first, last, tag = self.ranges.pop(0)
             end = min(first + count - len(ids), last + 1)
-            ids += [f"{self._prefix}{number}-{tag}" for number in range(first, end)]
+            ids += ids_in(self._prefix, range(first, end), tag)
             if end <= last:
                 self.ranges.insert(0, (end, last, tag))
         return ids
@@ -93,6 +105,7 @@ class IdRanges:
             "lastRangeAt": self._last_range_at,
             "identityPartsSeparator": "/",
             "lastMax": 0,
+            "untagged": None if self._is_tagged else "true",
         }
         answer = self._client.get_json(database_path(self._database, "/hilo/next", query))
         # The next request sends these two values back. If it comes soon, the server doubles the size of the range.

@@ -3,6 +3,9 @@
 The ids follow RavenDB's HiLo scheme. For each prefix, such as `people/`, the server reserves a range of numbers for
 this client alone, and the client makes ids like `people/7-A` from it without further requests. Unused numbers are given
 back when the database is closed.
+
+An *untagged* id, such as `people/7`, is for an integer key. Only a database with one order of writes has such ids,
+since the nodes of a multi-master database give out the same numbers.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.client.bulk_insert import IdRanges
+from pynori.client.bulk_insert import IdRanges, ids_in
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
@@ -25,19 +28,23 @@ from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.try_lock import call_if_acquired
 
 HILO = "@hilo"  # the collection in which a server keeps its counters
+_Series = tuple[str, bool]  # a prefix, and whether its ids are tagged
 
 
 class _Asker:
     """Requests the ranges of one prefix for `IdRanges`, and remembers which node has given the last one."""
 
-    def __init__(self, router: Router) -> None:
+    def __init__(self, router: Router, is_tagged: bool) -> None:
         self._router = router
+        self._is_tagged = is_tagged
         self.node: Node | None = None
         # The batch or session for which `take_free` last checked ids, and the ids that had no documents then.
         self.free: tuple[weakref.ref[Any] | None, set[str]] = None, set()
 
     def get_json(self, path: str) -> Any:
         reply, self.node = self._router.send(Call("GET", path))
+        if not self._is_tagged:  # The response has brought any change of the topology.
+            self._router.refuse_multi_master("a generated integer id")
         return reply.json()
 
 
@@ -50,52 +57,54 @@ class ServerIds(Locked):
         super().__init__()
         self._router = router
         self._database = database
-        self._prefixes: dict[str, tuple[IdRanges, _Asker]] = {}
+        self._prefixes: dict[_Series, tuple[IdRanges, _Asker]] = {}
 
     def _reset_after_fork(self) -> None:
         super()._reset_after_fork()
         self._prefixes = {}
 
-    def take(self, prefix: str, count: int) -> list[str]:
+    def take(self, prefix: str, count: int, is_tagged: bool) -> list[str]:
         """Return `count` new ids with a prefix, without checking whether documents have them."""
-        reserved = call_if_acquired(self._lock, lambda: self._take_reserved(prefix, count))
-        return reserved or run_blocking(self._take_or_reserve, prefix, count)
+        series = prefix, is_tagged
+        reserved = call_if_acquired(self._lock, lambda: self._take_reserved(series, count))
+        return reserved or run_blocking(self._take_or_reserve, series, count)
 
-    def _take_reserved(self, prefix: str, count: int) -> list[str]:
+    def _take_reserved(self, series: _Series, count: int) -> list[str]:
         """Return new ids, or none if that would mean waiting for the server. The lock is held."""
-        if prefix not in self._prefixes:
+        if series not in self._prefixes:
             return []
-        ranges, _ = self._prefixes[prefix]
+        ranges, _ = self._prefixes[series]
         unused_count = sum(last - first + 1 for first, last, _ in ranges.ranges)
         return ranges.take(count) if count <= unused_count else []
 
-    def _take_or_reserve(self, prefix: str, count: int) -> list[str]:
+    def _take_or_reserve(self, series: _Series, count: int) -> list[str]:
         with self._lock:
-            if prefix not in self._prefixes:
+            if series not in self._prefixes:
                 if len(self._prefixes) >= limits.ID_PREFIXES_KEPT:
                     del self._prefixes[next(iter(self._prefixes))]
-                asker = _Asker(self._router)
-                self._prefixes[prefix] = IdRanges(asker, self._database, prefix), asker
-            ranges, _ = self._prefixes[prefix]
+                prefix, is_tagged = series
+                asker = _Asker(self._router, is_tagged)
+                self._prefixes[series] = IdRanges(asker, self._database, prefix, is_tagged=is_tagged), asker
+            ranges, _ = self._prefixes[series]
             ranges.taken.clear()
             return ranges.take(count)
 
-    def take_free(self, prefix: str, taker: object) -> str:
+    def take_free(self, prefix: str, taker: object, is_tagged: bool) -> str:
         """Return a new id, skipping those under which users have already stored documents by hand.
 
         One request checks many ids of the range. Its result is reused only for the same `taker`, which is the batch or
         session in which the new document waits to be written.
         """
         while True:
-            (id,) = self.take(prefix, 1)
-            ranges, asker = self._prefixes.get(prefix) or (None, _Asker(self._router))
+            (id,) = self.take(prefix, 1, is_tagged)
+            ranges, asker = self._prefixes.get((prefix, is_tagged)) or (None, _Asker(self._router, is_tagged))
             checked_for, free = asker.free
             is_checked = checked_for is not None and checked_for() is taker and id in free
             if not is_checked:
                 # Check the next ids of the range too. The default stands for an empty range.
                 first, last, tag = next(iter(ranges.ranges if ranges else ()), (1, 0, ""))
                 numbers = range(first, last + 1)[: limits.NEW_IDS_CHECKED]
-                free = self._without_documents([id, *(f"{prefix}{number}-{tag}" for number in numbers)])
+                free = self._without_documents([id, *ids_in(prefix, numbers, tag)])
                 asker.free = weakref.ref(taker), free
             if id in free:
                 return id
@@ -116,7 +125,8 @@ class ServerIds(Locked):
 
     def _forget_prefix(self, prefix: str) -> None:
         with self._lock:
-            self._prefixes.pop(prefix, None)
+            for is_tagged in (True, False):
+                self._prefixes.pop((prefix, is_tagged), None)
 
     def give_back(self) -> None:
         """Give the unused numbers back to the server, so that the next program continues with them.
@@ -125,7 +135,7 @@ class ServerIds(Locked):
         """
         with self._lock, contextlib.suppress(NoAnswer):
             while self._prefixes:
-                prefix, (ranges, asker) = self._prefixes.popitem()
+                (prefix, _), (ranges, asker) = self._prefixes.popitem()
                 if ranges.ranges and asker.node is not None and not asker.node.has_failed:
                     first, last, _ = ranges.ranges[-1]
                     query = {"tag": prefix[:-1], "end": last, "last": first - 1}

@@ -5,7 +5,7 @@ Staging only saves time. Whenever it fails, the request that writes the transact
 
 from __future__ import annotations
 
-from operator import attrgetter
+from operator import attrgetter, not_
 
 import msgspec
 
@@ -18,10 +18,11 @@ from pynori.client.writes import BulkBody, check_commands
 from pynori.errors import PayloadTooLarge, PynoriError
 
 
-class _Put(msgspec.Struct, rename="pascal", tag_field="Type", tag="PUT", gc=False):
+class _Put(msgspec.Struct, rename="pascal", tag_field="Type", tag="PUT", omit_defaults=True, gc=False):
     id: str
     change_vector: str | None
     document: msgspec.Raw
+    same_spelling: bool = False  # A generated id does without, since its put expects that there is no document.
 
 
 class _Staged(msgspec.Struct, rename="pascal"):
@@ -32,7 +33,8 @@ def encode_puts(transaction: Transaction) -> BulkBody:
     """Return the body for a transaction that has only checks and puts."""
     commands = transaction.commands
     documents = map(msgspec.Raw, map(attrgetter("body"), commands))
-    puts = map(_Put, map(attrgetter("id"), commands), map(attrgetter("expected"), commands), documents)
+    are_chosen = map(not_, map(attrgetter("is_generated"), commands))
+    puts = map(_Put, map(attrgetter("id"), commands), map(attrgetter("expected"), commands), documents, are_chosen)
     return BulkBody(msgspec.json.encode({"Commands": [*check_commands(transaction.checks, None), *puts]}))
 
 

@@ -506,9 +506,15 @@ def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
 
 def shape_of(command: Command) -> dict[str, Any]:
     if command.body is None:
-        shape = {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
+        shape = {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected, "SameSpelling": True}
         return shape if command.only_collection is None else shape | {"OnlyCollection": command.only_collection}
-    return {"Type": "PUT", "Id": command.id, "ChangeVector": command.expected, "Document": msgspec.Raw(command.body)}
+    return {
+        "Type": "PUT",
+        "Id": command.id,
+        "ChangeVector": command.expected,
+        "SameSpelling": True,
+        "Document": msgspec.Raw(command.body),
+    }
 
 
 def _result(result_json: dict[str, Any]) -> ReceivedResult:

@@ -7,8 +7,8 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
   value to use if the field is missing or null.
 - A *condition* is `["and", ...]`, `["or", ...]`, `["not", condition]`, or `[test, field, operand]`. The tests "in" and
   "contains" have a list of operands. The others are "<", "<=", ">", ">=", "starts", "ends", and "folds", whose operand
-  is the string in lower case. A time is in ticks. `["id", ids]` has ids in lower case. In `["any", field, condition]`,
-  the fields of the condition are those of one item of a list.
+  is the string in lower case. A time is in ticks. `["id", ids, the same in lower case]` tests the document's id. In
+  `["any", field, condition]`, the fields of the condition are those of one item of a list.
 - A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/". A constant or an operand
   may be `["decimal", digits]`. The operand `["stored", json]` of a comparison is read as its field is.
 - The condition `["compare", sign, value, value]` has "==", "<" or "<=". A *value* is like a number, but of any type,

@@ -27,7 +27,7 @@ from pynori_core.documents import Batch, format_ticks
 
 from pynori import limits
 from pynori.documents.number_search import SearchedDatabase, search
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_run_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.time.clock import Clock, wire_ticks
@@ -104,12 +104,16 @@ class HiloRanges:
     def reserve(
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int, node_tag: str
     ) -> Reservation:
-        """Request the next range, for ids that end with `node_tag`. The numbers up to `last_max` are known as taken."""
+        """Request the next range, for ids that end with `node_tag` or, if that is "", with their number.
+
+        The numbers up to `last_max` are known as taken.
+        """
+        suffix = f"-{node_tag}" if node_tag else ""
         now = self._clock.now()
         size = range_size(last_batch_size, last_range_at, now)
 
         def advance(maximum: int, documents: NumberedDocuments) -> int:
-            first = free_from(documents, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)
+            first = free_run_from(documents, tag + separator, suffix, max(maximum, last_max, 0) + 1, size)
             if first + size - 1 > NUMBER_MAX:
                 raise InvalidArgument(f"the numbers of {ID_PREFIX}{tag} are exhausted")
             return first + size - 1

@@ -77,6 +77,16 @@ def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int,
     return first
 
 
+def free_run_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int) -> int:
+    """As `free_from`. Without a suffix, also skip each number that is an id by itself, since that key names both."""
+    while True:
+        first = free_from(database, prefix, suffix, first, count)
+        bare_first = first if suffix else free_from(database, "", "", first, count)
+        if bare_first == first:
+            return first
+        first = bare_first
+
+
 def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, high: int) -> int | None:
     """Return the highest number from `low` to `high` that a document has, or None if all are free.
 

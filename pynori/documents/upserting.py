@@ -20,7 +20,14 @@ from pynori_core.writer import add_owner_check, refusal_name
 
 from pynori.documents.edits import EditDeclined
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
-from pynori.errors import ConcurrencyError, DocumentConflict, DuplicateValue, InvalidArgument, with_our_errors
+from pynori.errors import (
+    ConcurrencyError,
+    DocumentConflict,
+    DuplicateValue,
+    InvalidArgument,
+    KeyCollision,
+    with_our_errors,
+)
 
 Read = Callable[[str], StoredDocument | None]
 Write = Callable[[Batch], Awaitable[Sequence[CommandResult]]]
@@ -42,7 +49,7 @@ async def run_upsert(request: UpsertRequest, rules: Iterable[UniqueRule], read: 
     for _ in range(_TRIES_MAX):
         try:
             return upserted_by(await _attempt(request, rule, read, write))
-        except (ConcurrencyError, DocumentConflict) as error:
+        except (ConcurrencyError, DocumentConflict, KeyCollision) as error:
             raise EditDeclined("an id of the upsert is in use") from error
         except InvalidArgument as error:
             if refusal_name(error.__cause__) != "outdated":
@@ -102,7 +109,12 @@ def _replacement(request: UpsertRequest, owner_id: str, read: Read) -> bytes:
     changes: dict[str, Any] = {request.id_field: owner_id} if request.id_field else {}
     if request.kept_field and (owner := read(owner_id)) is not None:
         changes |= {name: text for name, text in _members_of(owner.json).items() if name == request.kept_field}
-    return msgspec.json.encode(_members_of(request.document) | changes) if changes else bytes(request.document)
+    if not changes and not request.kept_field:
+        return bytes(request.document)
+    members = _members_of(request.document) | changes
+    if request.free_id == request.id and request.kept_field not in changes:
+        members.pop(request.kept_field, None)  # Its number was generated for another id.
+    return msgspec.json.encode(members)
 
 
 @with_our_errors
@@ -111,5 +123,5 @@ def _batch_of(condition: _Condition, id: str, json: bytes, free_id: str) -> Batc
     if free_id:
         batch.check(free_id, "")
     add_owner_check(batch, msgspec.json.encode(condition))
-    batch.put(id, json, None if condition.replaces else "")
+    batch.put(id, json, None if condition.replaces else "", same_spelling=True)
     return batch

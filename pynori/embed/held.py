@@ -394,7 +394,7 @@ class Held(Backend):
             return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
-            batch.put(command.id, command.body or b"", command.expected)
+            batch.put(command.id, command.body or b"", command.expected, same_spelling=True)
             result = self._writer.execute(batch)[0]
         except EngineError as error:
             raise from_commit(error, self.folder) from error
@@ -510,9 +510,9 @@ class Held(Backend):
         for sleeper in sleepers:
             sleeper()
 
-    def new_ids(self, prefix: str, count: int) -> list[str]:
+    def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
         self._check_open()
-        return self._ids.take(prefix, count)
+        return self._ids.take(prefix, count, is_tagged)
 
     @with_our_errors
     def checkpoint(self) -> None:

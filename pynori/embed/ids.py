@@ -15,7 +15,14 @@ from collections.abc import Callable, Sequence
 from pynori_core.documents import Batch, DocumentReader, DocumentStore, LoadedDocuments
 
 from pynori import limits
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, RESTORED_POSITION, are_free, free_from, unique_id_tag
+from pynori.documents.numbers import (
+    ID_PREFIX,
+    POSITION_PREFIX,
+    RESTORED_POSITION,
+    are_free,
+    free_run_from,
+    unique_id_tag,
+)
 from pynori.embed.store import NODE_TAG
 from pynori.errors import with_our_errors
 from pynori.letters import to_lower
@@ -24,8 +31,8 @@ from pynori.letters import to_lower
 class NewIds:
     """The id ranges of one database. Any thread may take ids.
 
-    `head`, `list_by_prefix`, `load` and `conflict_count` are there for `are_free` and `free_from`, which read documents
-    through this object.
+    `head`, `list_by_prefix`, `load` and `conflict_count` are there for `are_free` and `free_run_from`, which read
+    documents through this object.
     """
 
     def __init__(self, store: DocumentStore, commit: Callable[[Batch], object]) -> None:
@@ -44,20 +51,21 @@ class NewIds:
         return self._store.conflict_counts()[0]
 
     @with_our_errors
-    def take(self, prefix: str, count: int) -> list[str]:
+    def take(self, prefix: str, count: int, is_tagged: bool) -> list[str]:
         """Return `count` new ids with consecutive numbers, skipping ids under which users have stored documents by
-        hand.
+        hand. Without `is_tagged`, an id ends with its number.
         """
         if not count:
             return []
         tag = to_lower(prefix[:-1])
+        suffix = f"-{self.id_tag}" if is_tagged else ""
         with self._lock:
             last_used, last_reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
             first = last_used + 1
-            ids = self._ids_from(prefix, first, count)
-            if count == 1 or not are_free(self, ids):
-                first = free_from(self, prefix, f"-{self.id_tag}", first, count)
-                ids = ids if first == last_used + 1 else self._ids_from(prefix, first, count)
+            ids = _ids_from(prefix, suffix, first, count)
+            if count == 1 or not is_tagged or not are_free(self, ids):
+                first = free_run_from(self, prefix, suffix, first, count)
+                ids = ids if first == last_used + 1 else _ids_from(prefix, suffix, first, count)
             last_used = first + count - 1
             if last_used > last_reserved:
                 # The ranges grow with the numbers, so that a busy prefix seldom needs a write.
@@ -94,5 +102,6 @@ class NewIds:
             batch.set_position(POSITION_PREFIX + tag, number)
         self._commit(batch)
 
-    def _ids_from(self, prefix: str, first: int, count: int) -> list[str]:
-        return [f"{prefix}{number}-{self.id_tag}" for number in range(first, first + count)]
+
+def _ids_from(prefix: str, suffix: str, first: int, count: int) -> list[str]:
+    return [f"{prefix}{number}{suffix}" for number in range(first, first + count)]

@@ -573,8 +573,8 @@ class Joined(Backend):
 
         return self._run(lambda held: getattr(held, name)(*arguments), there, limits.QUERY_TIME_MS_DEFAULT)
 
-    def new_ids(self, prefix: str, count: int) -> list[str]:
-        return self._call(list[str], "new_ids", prefix, count)
+    def new_ids(self, prefix: str, count: int, is_tagged: bool = True) -> list[str]:
+        return self._call(list[str], "new_ids", prefix, count, is_tagged)
 
     def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
         from pynori.queries.results.files import whole_file

@@ -16,7 +16,7 @@ def test_the_walk_of_an_object(db: pynori.Database) -> None:
     products = db.collection(Product)
     chang = Product("Chang", 19, ["beer"], datetime(2026, 1, 2, 3, 4, 5, 6, UTC))
     assert (products.put(chang), products.put(Product("Tofu", 5))) == ("products/1-A", "products/2-A")
-    assert products.get("Products/1-a") == chang and products.get("products/9") is None and products.get("") is None
+    assert products.get("Products/1-A") == chang and products.get("products/9") is None and products.get("") is None
     assert products.query("price > $least", least=10) == [chang]
     assert products.query("added > $day", day=datetime(2026, 1, 1, tzinfo=UTC)).ids == ["products/1-A"]
     assert products.update("products/2-A", price=25) == Product("Tofu", 25) == products["products/2-A"]
@@ -44,13 +44,13 @@ def test_collections_are_guessed_and_kept(db: pynori.Database) -> None:
     assert db.update("users/2", lambda user: {"n": 3}).collection == "Admins"
     with db.batch() as batch:
         batch.put("users/3", {}, collection="Guests")
-        batch.put("USERS/3", {"n": 1})
+        batch.put("users/3", {"n": 1})
         batch.put("users/2", {})
         batch.delete("users/2")
         batch.put("users/2", {})
     assert [each.collection for each in batch.results if each.kind == "PUT"] == ["Guests", "Guests", "Admins", "Users"]
     with pytest.raises(errors.CollectionMismatch):
-        db.collection("Users").put({}, id="tea")
+        db.put("tea", {}, collection="Users")
     users = db.collection("Users")
     assert users.get("tea") is None and "tea" not in users and not users.delete("tea") and "tea" in db
     with pytest.raises(errors.DocumentDoesNotExist):
@@ -99,9 +99,11 @@ def test_names_and_ids_stay_text(db: pynori.Database) -> None:
 def test_ids_compare_as_in_the_engine(db: pynori.Database) -> None:
     """`str.lower` would confuse the first two, and tell the last two apart."""
     towns, ids = db.collection("Towns"), ["İzmir", "İzmir".lower(), "ΔΣ", "δσ"]
-    for n, id in enumerate(ids):
+    for n, id in enumerate(ids[:3]):
         towns.put({"n": n}, id=id)
-    assert towns.get_many(ids) == db.session().get_many(towns, ids) == [{"n": n} for n in (0, 1, 3, 3)]
+    with pytest.raises(errors.KeyCollision, match="towns/ΔΣ"):
+        towns.put({"n": 3}, id=ids[3])
+    assert towns.get_many(ids) == db.session().get_many(towns, ids) == [{"n": 0}, {"n": 1}, {"n": 2}, None]
     assert towns.count("n in ($some)", some=range(2)) == 2
 
 

@@ -42,7 +42,7 @@ def test_a_read_warns_of_a_value_that_the_id_hides(db, stored):
 @pytest.mark.parametrize("stored", [None, "", 12, "12", "Spares/12", "spares/original"])
 def test_a_stored_key_or_the_id_of_an_original_gives_no_warning(memory, stored):
     memory.put("spares/12", {"id": stored})
-    assert memory.collection(Spare)[12] == Spare("spares/12")
+    assert memory.collection(Spare)[12] == Spare(stored if stored in ("12", "Spares/12") else "spares/12")
 
 
 @dataclass

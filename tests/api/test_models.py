@@ -59,12 +59,11 @@ def test_the_field_id_is_the_id(memory: pynori.Database) -> None:
     assert orders["orders/x"].id == "orders/x"
     users = memory.collection(User)
     assert users.put(User(7)) == "users/7" and users[7] == User(7)
-    with pytest.raises(errors.InvalidArgument, match=r"Set User\.id"):
-        users.put(User(None))
+    assert users.put(User(None)) == "users/1"
     for use in (
         lambda: users.put(User(7), id=8),
         lambda: users.update(7, id=8),
-        lambda: memory.collection("Pages").put_many([{"path": "docs/"}], id="path"),
+        lambda: memory.collection("Pages").put_many([{"path": "pages/docs/"}], id="path"),
     ):
         with pytest.raises(errors.InvalidArgument, match="the id"):
             use()

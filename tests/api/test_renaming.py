@@ -27,7 +27,7 @@ class Part:
 def fill(db):
     parts = db.collection("Parts")
     for number in range(4):
-        parts.put({"number": number}, id=f"p/{number}")
+        db.put(f"p/{number}", {"number": number}, collection="Parts")
     parts.attachments("p/0").put("plan", b"drawing")
     parts.counters("p/0").increment("views", 3)
     parts.series("p/0", "price").append(TIMES, np.ones(len(TIMES)))
@@ -46,7 +46,7 @@ def assert_moved(db):
 def assert_batch_spares(db):
     """Check a batch of deletes that a rename overtakes. It has enough ids to reach several shards."""
     old = db.collection("Old")
-    ids = [old.put({}, id=f"o/{number}") for number in range(8)]
+    ids = [db.put(f"o/{number}", {}, collection=old.name).id for number in range(8)]
     with db.batch() as batch:
         for id in (*ids, "o/late"):
             db.collection("OLD").delete(id, batch=batch)
@@ -164,7 +164,7 @@ def test_a_revert_to_before_the_rename_keeps_the_name_and_the_time_series(server
         vectors = {id: parts.revisions(id)[0].change_vector for id in ("p/0", "p/1")}
         parts.keep_revisions(count)
         parts.rename("Things")
-        db.collection("Things").put({"number": 9}, id="p/0")
+        db.put("p/0", {"number": 9}, collection="Things")
         db.collection("Things").rename("Items")
         db.delete("p/1")
         for id, vector in vectors.items():
@@ -322,7 +322,7 @@ def test_a_rename_that_could_do_harm_moves_nothing(memory):
     for name in ("PARTS", " ", "@hilo", None, "Short"):
         with pytest.raises(InvalidArgument):
             parts.rename(name)
-    with pytest.raises(InvalidArgument, match="short keys"):
+    with pytest.raises(InvalidArgument, match="the keys in"):
         memory.collection(Part).rename("Others")
     with pytest.raises(InvalidArgument, match="transaction"):
         memory.transaction(lambda _: parts.drop())
@@ -353,7 +353,7 @@ def test_a_write_by_query_spares_what_has_moved_since_the_query(url, monkeypatch
         async for ids in batches_of(*arguments):
             await asyncio.to_thread(parts.rename, "Items")
             await asyncio.to_thread(other.delete, "p/3")
-            await asyncio.to_thread(parts.put, {"number": 3}, id="p/3")
+            await asyncio.to_thread(db.put, "p/3", {"number": 3}, collection="Parts")
             yield ids
 
     with pynori.open(url) as db, pynori.open(url) as other:

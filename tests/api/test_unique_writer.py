@@ -306,7 +306,7 @@ def test_duplicates_are_listed_without_a_scan_unless_they_are_many(db, monkeypat
     ids = [f"Rows/Äİ{number:03}" for number in range(400)]
     with db.batch() as batch:
         for number, id in enumerate(ids):
-            db.collection("Rows").put({"n": max(number, 299)}, id=id, batch=batch)
+            batch.put(id, {"n": max(number, 299)})
     rows = db.collection("Rows", unique=["n"])
     with monkeypatch.context() as patch:
         patch.setattr(db.backend, "scan", None)

@@ -284,11 +284,11 @@ def test_a_cancelled_put_many_leaves_the_id_that_a_later_put_has_given(memory, m
     new_ids = memory.backend.new_ids
     run = BulkPut.run
 
-    def delay_first_ids(prefix, count):
+    def delay_first_ids(prefix, count, is_tagged):
         if not is_planning.is_set():
             is_planning.set()
             may_go_on.wait(60)
-        return new_ids(prefix, count)
+        return new_ids(prefix, count, is_tagged)
 
     def run_and_report(bulk_put):
         try:

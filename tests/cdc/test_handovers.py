@@ -47,8 +47,9 @@ def test_a_backlog_of_swaps_does_not_stop_the_task(target):
 
 
 def test_a_load_over_swapped_documents_does_not_stop_the_task(target, seats):
-    for id in range(1, 21):
-        seats.put({"a": 21 - id}, id=f"Seats/{id}")
+    with pynori.open(f"{target.url}/{target.name}") as db:
+        for id in range(1, 21):
+            db.put(f"Seats/{id}", {"a": 21 - id}, collection=seats.name)
     target.sql("create table notes (id int primary key, seat int); insert into notes values (5, 1)")
     target.define(SEATS | {"EmbeddedTables": [child("notes", "id", "seat")]}, MaxFailedDocuments=1, replace=True)
     wait_for_rows(target)

@@ -137,9 +137,8 @@ def extensions(db):
 
 
 def change_feed(db):
-    id = own_name()
     changes = db.watch("Signals", timeout=WAIT_S)
-    db.collection("Signals").put({"level": 1}, id=id)
+    id = db.collection("Signals").put({"level": 1}, id=own_name())
     return next(dict(change.value) for change in changes if change.id == id)
 
 

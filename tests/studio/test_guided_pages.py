@@ -29,7 +29,7 @@ PEOPLE = {
 def prepare(db: pynori.Database) -> None:
     people = db.collection("People", unique=["Name"])
     for id, person in PEOPLE.items():
-        people.put(person, id=id)
+        db.put(id, person, collection=people.name)
     db.migrate([Migration(MARKUP, "People", Rename("Note", "Notes"))])
     half_done = Record(last="alfki", changed=1, version=2, name="begun", position=2)
     db.collection(MIGRATIONS).put(msgspec.to_builtins(half_done), id=record_id("People", "begun"))

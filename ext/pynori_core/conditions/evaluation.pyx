@@ -178,7 +178,7 @@ cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noex
     if is_word(name, b"any"):
         return holds_for_an_item(evaluation, &condition)
     if is_word(name, b"id"):
-        return id_is_among(evaluation, element_of(&condition, 1))
+        return id_is_among(evaluation, element_of(&condition, 1), element_of(&condition, 2))
     if is_word(name, b"compare"):
         return comparison_holds(evaluation, &condition)
     if not (is_any or is_word(name, b"and")):
@@ -206,16 +206,20 @@ cdef bint holds_for_an_item(Evaluation* evaluation, const BlittableValue* test) 
     return holds
 
 
-cdef bint id_is_among(Evaluation* evaluation, BlittableValue ids) noexcept nogil:
+cdef bint id_is_among(Evaluation* evaluation, BlittableValue ids, BlittableValue lower_ids) noexcept nogil:
+    """An id that differs from one of these only in case is undecided, since the case of its prefix does not count."""
     cdef Scalar id = Scalar(SCALAR_STRING, 0, 0, evaluation.id.data, evaluation.id.size)
+    cdef Scalar other
     cdef uint32_t index
     if not evaluation.has_class and member_of(&evaluation.document, b"id").type != 0:
         return give_up(evaluation)         # A dict's own key takes precedence.
     for index in range(blittable_count(&ids)):
-        if folds_to(evaluation, id, scalar_of(evaluation, element_of(&ids, index))):
+        other = scalar_of(evaluation, element_of(&ids, index))
+        if other.kind == SCALAR_STRING and other.size == id.size and memcmp(other.text, id.text, id.size) == 0:
             return True
-        if evaluation.is_undecided:
-            break
+    for index in range(blittable_count(&lower_ids)):
+        if folds_to(evaluation, id, scalar_of(evaluation, element_of(&lower_ids, index))) or evaluation.is_undecided:
+            return give_up(evaluation)
     return False
 
 

@@ -185,6 +185,7 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
     cdef size_t start = results.size
     cdef uint32_t collection = 0
     cdef bint is_current = False
+    cdef bint has_other_spelling = False
     cdef Placement placement
     cdef Subject subject
     cdef Item item
@@ -193,7 +194,10 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
         give_up(&edit.evaluation)
     if code == OK and subject.exists and command.header.collection_size:
         code = collection_resolve(writer, command, &collection)
-    if code != OK or not subject.exists or (command.header.collection_size and collection != subject.cover.collection):
+    if code == OK and edit.old_path.type == 0:     # The migration that renames a field lists its ids in lower case.
+        code = spelling_compare(writer, command, &subject, &has_other_spelling)
+    if code != OK or not subject.exists or has_other_spelling or (
+            command.header.collection_size and collection != subject.cover.collection):
         edit.window.is_of_call = False
         return code
     code = subject_row(writer, &subject, &item)

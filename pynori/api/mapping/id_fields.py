@@ -7,7 +7,7 @@ from uuid import UUID
 import msgspec
 
 from pynori.api.document import decode
-from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.mapping.shapes import FieldShape, Shape, bare, sole
 from pynori.api.names import folded
 from pynori.api.records import Stored, metadata_of
 from pynori.errors import InvalidArgument
@@ -28,6 +28,11 @@ def find_id_field(shape: Shape) -> FieldShape | None:
                 f"'{name}'. Give the field another name, or change the ids with step.move() in a migration."
             )
     return field
+
+
+def is_numbered(field: FieldShape) -> bool:
+    """Return whether an id field is `int | None`, so that it gets a generated number."""
+    return sole(field.kind) is int and bare(field.kind) is not int
 
 
 def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, stored: Stored) -> None:
@@ -62,7 +67,7 @@ def warn_if_misplaced(field: FieldShape, value: object, stored: Stored) -> None:
 
 
 def _differs(stored: Stored, key: str) -> bool:
-    """Return whether a whole document has another short key."""
+    """Return whether a whole document has another key."""
     if not stored.id or folded(stored.id.rpartition("/")[2]) == folded(key):
         return False
     return not metadata_of(stored.json).is_projection

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.api.document import METADATA, Document, body_of, own_metadata
+from pynori.api.keys import are_same_ids, collision
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
@@ -14,6 +15,7 @@ from pynori.api.migrations.state import Entries, StepState, note_seen
 from pynori.api.migrations.workspace import Copy, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
+from pynori.documents.numbers import id_prefix
 from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
 
 
@@ -45,7 +47,8 @@ class MigrationStep:
         """Return a document of any collection, or `None`. Changes to it are stored when the function returns."""
         if isinstance(id, str) and not is_possible_id(id):
             return None
-        return self._workspace.hand_out(self._copy_of(id))
+        copy = self._copy_of(id)
+        return None if _has_other_spelling(copy, id) else self._workspace.hand_out(copy)
 
     def put(self, id: str, value: Any, *, collection: str | None = None, replace: bool = False) -> str:
         """Create a document from a value, and return its id.
@@ -84,7 +87,7 @@ class MigrationStep:
             members = {**mark, **model.members(writer.prepare_mapping(value) if model is DICTS else value)}
             if inherits_expiry:
                 members[METADATA].pop("@expires", None)
-            model.note_id(None, members, copy.id)
+            model.note_id(None, members, copy.id, id_prefix(collection))
             return body_of(members, collection)
 
         put = Put(value, encode)
@@ -103,6 +106,8 @@ class MigrationStep:
     def delete(self, id: str) -> None:
         """Delete a document, if it exists, with its attachments, counters and time series."""
         copy = self._copy_of(id)
+        if _has_other_spelling(copy, id):
+            return
         copy.document = None
         copy.is_created = False
         copy.was_deleted = True
@@ -117,7 +122,7 @@ class MigrationStep:
         """
         source = self._copy_of(id)
         document = source.document
-        if document is None:
+        if document is None or _has_other_spelling(source, id):
             raise DocumentDoesNotExist(f"document '{id}' does not exist")
         collection = _validate_collection(source.collection if collection is None else collection, id)
         target = source if new_id is None else self._find_target(new_id)
@@ -125,8 +130,6 @@ class MigrationStep:
         has_extensions = stored is not None and any(map(Document.of(stored).metadata.get, EXTENSIONS))
         if target is not source and target.document is not None:
             raise AlreadyExists(f"document '{id}' cannot move to '{new_id}', which already exists")
-        if target is source and new_id not in (None, id, source.id):
-            raise InvalidArgument(f"ids are case-insensitive, so '{id}' cannot move to '{new_id}'")
         if target is source and folded(collection) == folded(source.collection):
             return source.id
         if target is source:
@@ -160,11 +163,21 @@ class MigrationStep:
     def _find_target(self, id: str) -> Copy:
         """Return the working copy of an id or, for a prefix, that of a new id which is free."""
         if not (isinstance(id, str) and id.endswith("/")):
-            return self._copy_of(id)
+            copy = self._copy_of(id)
+            if _has_other_spelling(copy, id):
+                raise collision(copy.id)
+            if copy.document is None:
+                copy.id = id
+            return copy
         while True:
             copy = self._copy_of(self._workspace.source.generate_id(id))
             if copy.document is None:
                 return copy
+
+
+def _has_other_spelling(copy: Copy, id: str) -> bool:
+    """Return whether the working copy for an id has a document whose own id differs from that in case."""
+    return copy.document is not None and not are_same_ids(copy.collection, id, copy.id)
 
 
 def _validate_collection(collection: object, id: str) -> str:

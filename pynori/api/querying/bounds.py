@@ -189,11 +189,16 @@ def _of_id(test: FieldTest) -> Bounds:
     if isinstance(test, IdAmong):
         by_id = Clause("id() in ({})", (sorted(test.ids),)) if test.ids and _is_utf8(*test.ids) else NEVER
     elif isinstance(test, StartsWith) and test.operands[0].isascii():
-        by_id = Clause("startsWith(id(), {})", (test.operands[0][:EXACT_TEXT_LENGTH],))
+        starts = [test.operands[0]]
+        if test.path.root is not Any and test.path.prefix.isascii():  # The field may have the key.
+            starts.append(test.path.prefix + test.operands[0])
+        elif test.path.root is not Any:
+            return UNKNOWN
+        by_id = any_of(*(Clause("startsWith(id(), {})", (start[:EXACT_TEXT_LENGTH],)) for start in starts))
     else:
         return UNKNOWN
     if test.path.root is not Any:
-        return Bounds(by_id, by_id if isinstance(test, IdAmong) else NEVER)
+        return Bounds(by_id, NEVER)  # RQL ignores the case of ids.
     # Without a class, a document may also have a property of that name.
     upper_by_property, _ = _of_stored_values(test)
     return Bounds(any_of(by_id, upper_by_property), NEVER)

@@ -19,7 +19,9 @@ from datetime import UTC, date, datetime
 from enum import Enum
 from itertools import repeat
 from typing import Any, NoReturn, Self
+from uuid import UUID
 
+from pynori.api.keys import id_of, ids_for, key_of
 from pynori.api.names import folded
 from pynori.api.querying.operands import operand_under
 from pynori.api.querying.paths import LISTS, FieldPath, items_of
@@ -262,21 +264,23 @@ class Among(FieldTest):
 
 
 class IdAmong(Among):
-    """The document has one of these ids or short keys, in any case. A dict's own key `id` takes precedence."""
+    """The document has one of these ids or keys. A dict's own key `id` takes precedence."""
 
     __slots__ = ("ids",)
     _holds_for_each = Condition._holds_for_each
 
     def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
         super().__init__(path, operands)
-        keys = [str(operand) for operand in operands if operand is not None]
-        self.ids = {folded(id) for key in keys for id in ((key,) if "/" in key else (key, path.prefix + key))}
+        keys = (operand if isinstance(operand, UUID) else str(operand) for operand in operands if operand is not None)
+        ids = {id for key in keys for id in (ids_for(path.prefix, key) if path.prefix else [str(key)])}
+        # An object with a key does not show whether its id is bare, so an id also stands for its key.
+        self.ids = ids | {key_of(path.prefix, id) for id in ids}
 
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
         (value,) = self.path.values_of(record)
         if self.path.root is Any and "id" in record:
             return self.accepts(value)
-        return folded(str(value)) in self.ids
+        return id_of(self.path.prefix, str(value)) in self.ids
 
 
 class Contains(Among):

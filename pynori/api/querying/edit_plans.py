@@ -126,7 +126,7 @@ def condition_tree(condition: Condition) -> Tree:
     if isinstance(condition, AllOf | AnyOf):
         return "and" if isinstance(condition, AllOf) else "or", *map(condition_tree, condition.operands)
     if isinstance(condition, IdAmong):
-        return "id", sorted(condition.ids)
+        return "id", sorted(condition.ids), sorted(set(map(folded, condition.ids)))
     if isinstance(condition, Comparison):
         return "and", *(_comparison_tree(condition.sign, sides) for sides in pairwise(condition.operands))
     if not isinstance(condition, FieldTest | AnyItem):

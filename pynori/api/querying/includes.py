@@ -1,7 +1,7 @@
 """Loads the related documents that `Selection.include` asks for.
 
 The query already includes the documents whose ids are stored in the named fields. But an object may refer to further
-ids: the default of a missing field, or a short key that needs its collection's prefix. Those are loaded with a second
+ids: the default of a missing field, or a key that needs its collection's prefix. Those are loaded with a second
 request. In the end, every id has either its document or a null, which says that there is none.
 """
 
@@ -15,6 +15,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.documents import Documents
+from pynori.api.keys import ids_for
 from pynori.api.names import folded
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import FieldPath, items_of
@@ -26,15 +27,13 @@ _MISSING = msgspec.Raw(b"null")
 
 class Include(NamedTuple):
     path: FieldPath
-    prefix: str  # The prefix that completes a short key, or "" if it is not known.
+    prefix: str  # The prefix that completes a key, or "" if it is not known.
 
     def ids_in(self, record: Any) -> Iterator[str]:
-        """Yield the ids that an object refers to. A short key gives both of the ids that it may name."""
+        """Yield the ids that an object refers to. A key gives all ids that it may name."""
         for key in items_of(self.path.values_of(record)):
             if isinstance(key, str | int | UUID) and 0 < len(str(key).encode()) <= limits.ID_SIZE_BYTES_MAX:
-                yield str(key)
-                if self.prefix and "/" not in str(key):
-                    yield f"{self.prefix}{key}"
+                yield from ids_for(self.prefix, key) if self.prefix else [str(key)]
 
 
 def included_for(

@@ -30,6 +30,7 @@ from pynori.api.querying.conditions import AllOf, OpenRange, Range, comparable
 from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
+from pynori.api.querying.projection import read_ids, select_clause
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
 from pynori.api.values import moment_of
@@ -266,7 +267,7 @@ def _contenders[T](matching: Matching[T], keys: Sequence[SortKey], count: int) -
     """Iterate over a set of matches that is certain to contain the first `count` in the order of the keys."""
     first_key = keys[0]
     if first_key.path.is_id and first_key.path.root is not Any:
-        ids = sorted(matching.candidate_ids(), key=folded if first_key.ignores_case else None)
+        ids = _ids_by_id_field(matching, first_key)
         return islice(matching.loaded(reversed(ids) if first_key.is_descending else ids), count)
     keys = tuple(keys)
     exceptions = _exceptions_to(keys)
@@ -274,6 +275,15 @@ def _contenders[T](matching: Matching[T], keys: Sequence[SortKey], count: int) -
         return matching.stream()
     rows = _regular_rows(matching, keys, matching.first_page(ALWAYS, exceptions.order, count + 1))
     return _separate_runs(matching, keys, count) if rows is None else _run(matching, rows, keys, count)
+
+
+def _ids_by_id_field[T](matching: Matching[T], key: SortKey) -> list[str]:
+    """Return the ids of the candidates, in ascending order of what a class's id field has: an id or a key."""
+    lookup = Lookup(matching.upper, results=select_clause([key.path]), filter=matching.useful_filter())
+    rows = read_ids(matching.documents.model, key.path, matching.ask(lookup).results)
+    normal = folded if key.ignores_case else str
+    pairs = [((True, normal(value)) if isinstance(value, str) else (False, value), id) for _, value, id in rows]
+    return [id for _, id in sorted(pairs)]
 
 
 def _regular_rows[T](matching: Matching[T], keys: tuple[SortKey, ...], first_page: Lookup) -> Iterator[Row[T]] | None:

@@ -30,7 +30,7 @@ import msgspec
 
 from pynori.api.document import METADATA, Document
 from pynori.api.mapping import codec, dumpers, shapes
-from pynori.api.mapping.id_fields import ID_FIELDS
+from pynori.api.mapping.id_fields import ID_FIELDS, is_numbered
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import no_such_field
@@ -357,6 +357,10 @@ class FieldPath:
         has_history = any(declared.has_history for declared in fields)
         step = Step(attribute, field.name, name_in_rql(field.name), read_names=read_names, has_history=has_history)
         step = step._replace(has_former_names=any(declared.former_names for declared in fields))
+        id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
+        is_id_field = not self.steps and attribute == id_attribute
+        if is_id_field and is_numbered(field):  # A document without it is read with the number in its id.
+            fallbacks = [Unforeseen.DERIVED]
         path = self._longer(step, _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
         is_tag = all(get_origin(other.kind) is Literal for other in fields)
@@ -367,7 +371,6 @@ class FieldPath:
         if not all(_can_be_named(alias) and "." not in alias for alias in aliases):
             readings.append(Reading.UNKNOWN)
         takes_text = any(shapes.bare(option) in (str, Any) for option in shapes.options_of(field.kind))
-        id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
         return replace(
             path,
             writer=owners[0] if is_pydantic else None,
@@ -375,7 +378,7 @@ class FieldPath:
             has_enum_values=any(map(_uses_enum_values, owners)) if is_pydantic else self.has_enum_values,
             is_lax=self.is_lax or is_pydantic,
             is_ambiguous=path.is_ambiguous or is_partial,
-            is_id=not self.steps and attribute == id_attribute and takes_text,
+            is_id=is_id_field and takes_text,
             other_names=(
                 *self.other_names,
                 *(f"{self.rql}.{name_in_rql(alias)}".lstrip(".") for alias in aliases),

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
+from operator import attrgetter
 from types import NoneType
 from typing import Any
 
@@ -10,15 +12,18 @@ import msgspec
 
 from pynori.api.document import METADATA, Members, members_of
 from pynori.api.increments import decode_exactly
+from pynori.api.keys import Key
 from pynori.api.mapping import shapes
 from pynori.api.models import Model
+from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.querying import bounds
+from pynori.api.querying.lookups import ALIAS
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.needed_fields import require_fields
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import any_of
-from pynori.api.records import metadata_of
+from pynori.api.records import Metadata, metadata_of
 from pynori.api.values import to_json
 from pynori.api.written_form import columns_test, written_form_test
 
@@ -42,6 +47,15 @@ def projection_test(model: Model[Any], paths: Sequence[FieldPath]) -> Callable[[
 def _is_projected_plainly(path: FieldPath) -> bool:
     counts_first = path.spellings[0].rql == path.rql
     return path.reading is Reading.PLAIN and counts_first and not (path.is_fanned_out or path.is_ambiguous)
+
+
+def select_clause(paths: Sequence[FieldPath]) -> str:
+    """Return the RQL that projects the stored values of some fields under their titles."""
+    return " select " + ", ".join(f"{selected(path)} as {quoted(path.title)}" for path in paths)
+
+
+def selected(path: FieldPath) -> str:
+    return f"{ALIAS}.{path.rql}" if path.rql.startswith("'") else path.rql
 
 
 def former_columns(paths: Sequence[FieldPath]) -> dict[str, FieldPath]:
@@ -71,8 +85,8 @@ def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msg
     is_as_written = written_form_test(model)
     if is_as_written and is_as_written(row.stored.json) and all(map(_is_declared_at_top, paths)):
         members = members_of(row.text)
-        texts = {path.title: row.stored.id if path.is_id else members[path.steps[0].name] for path in paths}
-        return _projection_of(texts, members)
+        texts = {path.title: members.get(path.steps[0].name) for path in paths}
+        return with_read_ids(model, paths, [_projection_of(texts, members)])[0]
     record = require_fields(row, paths)
     if row.fits and (scalars := _scalars_as_stored(row, record, paths)) is not None:
         return scalars
@@ -80,6 +94,30 @@ def project(model: Model[Any], row: Row[Any], paths: Sequence[FieldPath]) -> msg
     shown = decode_exactly(text)
     values = {path.title: path.stored_value_in(shown, record) for path in paths}
     return msgspec.Raw(to_json(values | {METADATA: shown[METADATA] | {"@projection": True}}))
+
+
+def read_ids(model: Model[Any], path: FieldPath, projections: Sequence[msgspec.Raw]) -> list[tuple[Any, Key, str]]:
+    """Return for each projection of a class's id field its stored value, its value in the object, and the id."""
+    rows = ((row.key, row.metadata.id or "") for row in map(_key_decoder(path.title), projections))
+    return [(key, key if key == id else model.read_id(key, id, path.prefix), id) for key, id in rows]
+
+
+def with_read_ids(
+    model: Model[Any], paths: Sequence[FieldPath], projections: Sequence[msgspec.Raw]
+) -> list[msgspec.Raw]:
+    """Give the projections of a class the id of their document, unless its id field has a key that names that."""
+    texts = list(projections)
+    for path in filter(attrgetter("is_id"), paths):
+        for position, (stored_key, key, _) in enumerate(read_ids(model, path, texts)):
+            if key is not stored_key:
+                texts[position] = msgspec.Raw(to_json(members_of(texts[position]) | {path.title: key}))
+    return texts
+
+
+@lru_cache(NAMES_CACHED)
+def _key_decoder(title: str) -> Callable[[msgspec.Raw], Any]:
+    fields: list[Any] = [("metadata", Metadata), ("key", Any, None)]
+    return msgspec.json.Decoder(msgspec.defstruct("Keyed", fields, rename={"key": title, "metadata": METADATA})).decode
 
 
 def with_ids(texts: Sequence[msgspec.Raw], rows: Sequence[Row[Any]]) -> list[msgspec.Raw]:

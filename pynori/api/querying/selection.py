@@ -45,7 +45,7 @@ from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.hybrid import WordSearch, fused_rows
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
-from pynori.api.querying.lookups import ALIAS, EVERYTHING, Lookup
+from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.needed_fields import tests_subclass
@@ -56,7 +56,10 @@ from pynori.api.querying.projection import (
     former_columns,
     project,
     projection_test,
+    select_clause,
+    selected,
     with_ids,
+    with_read_ids,
     without_former_columns,
 )
 from pynori.api.querying.rows import Row, read_records
@@ -184,9 +187,9 @@ class Selection[T]:
         return self._with(offset=_validate_count("offset", count))
 
     def include(self, *fields: Field, of: type[Any] | None = None) -> Selection[T]:
-        """Load the documents whose ids these fields contain, in the same request. Defaults and short keys need another.
+        """Load the documents whose ids these fields contain, in the same request. Defaults and keys need another.
 
-        `Results.related` returns them. In a session, so does `get`, without a request. `of` is the class of short keys.
+        `Results.related` returns them. In a session, so does `get`, without a request. `of` is the class of keys.
         """
         includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
@@ -354,8 +357,7 @@ class Selection[T]:
             raise InvalidArgument("select() expects at least one field")
         paths = list(map(self._path, fields))
         model = self._documents.model
-        columns = (f"{_selected(path)} as {quoted(path.title)}" for path in paths)
-        select = f" select {', '.join(columns)}"
+        select = select_clause(paths)
         matching = self._matching()
         database = self._documents.database
         needs_versions = self._is_guarded or database.is_in_transaction()
@@ -400,16 +402,23 @@ class Selection[T]:
         is_as_read = None if matching.skips_invalid else projection_test(model, paths)
         is_long = take > limits.BY_QUERY_BATCH  # Testing all candidates then costs less than testing the page here.
         if is_long and are_read_as_stored(matching, paths):
-            return self._ask_for_page(matching, select, take)
+            return self._ask_for_objects(matching, paths, select, take)
         former = former_columns(paths)
-        select += "".join(f", {_selected(path)} as {quoted(title)}" for title, path in former.items())
-        if is_as_read is None or (answer := self._ask_for_page(matching, select, take)) is None:
+        select += "".join(f", {selected(path)} as {quoted(title)}" for title, path in former.items())
+        if is_as_read is None or (answer := self._ask_for_objects(matching, paths, select, take)) is None:
             return None
         if former:
             if (projections := without_former_columns(answer.results, former)) is None:
                 return None
             answer.results[:] = projections
         return answer if all(map(is_as_read, map(bytes, answer.results))) else None
+
+    def _ask_for_objects(self, matching: Matching[T], paths: list[FieldPath], select: str, take: int) -> Answer | None:
+        """As `_ask_for_page`, with the values that the objects of a class have in their id field."""
+        answer = self._ask_for_page(matching, select, take)
+        if answer is not None and any(path.is_id for path in paths):
+            answer.results = with_read_ids(self._documents.model, paths, answer.results)
+        return answer
 
     def _ask_for_page(self, matching: Matching[T], select: str, take: int) -> Answer | None:
         """Return the projections of the page, or None if the database might find or sort it differently."""
@@ -783,12 +792,6 @@ def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, An
     unused.difference_update(names.values())
     text = "".join("{}" if index in names else escaped(piece) for index, piece in enumerate(pieces))
     return Rql(Clause(f"({text})", tuple(parameters[name] for name in names.values())))
-
-
-def _selected(path: FieldPath) -> str:
-    if path.is_id and path.root is not Any:
-        return "id()"
-    return f"{ALIAS}.{path.rql}" if path.rql.startswith("'") else path.rql
 
 
 def _validate_count(name: str, count: int) -> int:

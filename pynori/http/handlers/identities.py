@@ -252,7 +252,7 @@ def list_all(request: Request) -> Response:
 
 
 def next_range(request: Request) -> Reply:
-    """Reserve a range of numbers for new ids (HiLo)."""
+    """Reserve a range of numbers for new ids (HiLo), or with `untagged=true` for ids that end with their number."""
     if request.fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:  # a GET that writes, which any page can send
         request.refuse("a page of another origin may not change anything on this server")
     opened = request.open_database()
@@ -284,7 +284,7 @@ def _reserve_range(request: Request, database: Database, node_tag: str) -> Reser
         request.text("lastrangeat") or None,
         request.text("identitypartsseparator") or database.id_separator,
         request.number("lastmax", 0),
-        node_tag,
+        "" if request.flag("untagged") else node_tag,
     )
 
 

@@ -79,15 +79,15 @@ def test_a_collection_is_scanned_in_the_order_of_its_changes(db: pynori.Database
 
 def test_rows_get_the_ids_that_their_keys_name(db: pynori.Database) -> None:
     items = db.collection("Items")
-    items.put({"old": True}, id="e")
+    db.put("e", {"old": True}, collection="Items")
     rows = [{"key": key} for key in ("a", 7, "b", "x/1", "x/2", "x/3", "d", "e", "f", "é", "y/1", 8)]
     ids = items.put_many(rows, id="key")
-    assert " ".join(ids) == "items/a items/7 items/b x/1 x/2 x/3 items/d e items/f items/é y/1 items/8"
+    assert ids == ["e" if row["key"] == "e" else f"items/{row['key']}" for row in rows]
     assert items.get_many(ids) == rows
-    assert items.get_many(items.put_many([{"id": "z/1", "n": 1}], id="id")) == [{"n": 1}]
+    assert items.get_many(items.put_many([{"id": "items/z", "n": 1}], id="id")) == [{"n": 1}]
     assert db.collection(Numbered, "N").put_many([Numbered(1), Numbered(2)]) == ["n/1", "n/2"]
     keys = ["m/1", "m/2", "m/3", "short"]
-    assert db.collection(Named, "M").put_many(list(map(Named, keys))) == keys
+    assert db.collection(Named, "M").put_many(list(map(Named, keys))) == [*keys[:3], "m/short"]
 
 
 def test_an_error_in_a_later_transaction_names_its_row_and_keeps_the_earlier_ones(db: pynori.Database) -> None:
@@ -95,9 +95,8 @@ def test_an_error_in_a_later_transaction_names_its_row_and_keeps_the_earlier_one
     flaws = [
         (Item("e", "many"), DocumentDoesNotFit),
         (Item("e", object()), InvalidArgument),
-        (Item("A"), InvalidArgument),
         (Item(""), InvalidArgument),
-        (Item("e|"), InvalidArgument),
+        (Item("items/e|"), InvalidArgument),
         (Item("e/" + "e" * 600), LimitExceeded),
     ]
     for count, (flawed, error) in enumerate(flaws):

@@ -123,8 +123,11 @@ WRITES_WITH_PREFIX = {
 def test_two_forms_of_a_short_key_create_one_document(db: pynori.Database, write) -> None:
     items = db.collection("Items")
 
+    def put_rival(key):
+        db.put(str(key), {"by": "rival"}, collection="Items")
+
     def race(key):
-        has_run = run_with_rival(db, lambda: write(items, key), lambda: items.put({"by": "rival"}, id=str(key)), key)
+        has_run = run_with_rival(db, lambda: write(items, key), lambda: put_rival(key), key)
         assert (db.get(str(key)) is not None, db.get(f"items/{key}") is not None) == (has_run, not has_run)
         return has_run
 
@@ -222,6 +225,7 @@ def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_ren
 @pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
 def test_the_check_of_the_other_id_deletes_no_document_of_another_collection(db: pynori.Database, write) -> None:
     stop_sweeping(db)
+    db.put("7", {"total": 1}, collection="Invoices")
     db.collection("Invoices").put({"total": 1}, id="7", ttl=-60)
     write(db.collection("Items"), 7)
     assert db.backend.read_latest("7").collection == "Invoices"

@@ -106,14 +106,14 @@ def test_short_keys_and_natural_ids(db: pynori.Database) -> None:
 
     things, links, unique = db.collection("Things"), db.collection(Link), uuid4()
     assert things.put_many([{"sku": "A1"}], id="sku") == ["things/A1"] == [things.put({"n": 1}, id="A1")]
-    assert things.put({}, id="B2") == "B2" == things.put_many([{"sku": "B2"}], id="sku")[0]
+    assert things.put({}, id="B2") == "things/B2" == things.put_many([{"sku": "B2"}], id="sku")[0]
     things.put({"n": 2}, id=unique)
     assert things.get("A1") == db.session().get(things, "A1") == {"n": 1} and "A1" in things and len(things) == 3
     assert things.get_many([str(unique), "B2", "C3"]) == [{"n": 2}, {"sku": "B2"}, None]
     key = things.key_of(things.put({"n": 3}))
     assert "/" not in key and things.update(key, n=4) == {"n": 4} and things.delete(key)
     for write in (
-        lambda: links.put(Link("https://example.org/docs/")),
+        lambda: links.put(Link("links/docs/")),
         lambda: links.put_many([Link("xY"), Link("Xy")]),
     ):
         with pytest.raises(errors.InvalidArgument):
@@ -341,4 +341,4 @@ def test_the_column_of_an_array_has_its_dtype(memory: pynori.Database) -> None:
     samples.put_many(samples.query("limit 1").to_pandas(), id="id")
     assert samples[samples.query("limit 1").ids[0]].levels[0] == np.float32(0.1)
     samples.put(Sample(np.ones((2, 2), np.float32)), id="matrix")
-    assert samples.query("id() = 'matrix'").to_arrow()["levels"].to_pylist() == [[[1, 1], [1, 1]]]
+    assert samples.query("id() = 'samples/matrix'").to_arrow()["levels"].to_pylist() == [[[1, 1], [1, 1]]]

@@ -1,0 +1,138 @@
+"""The one mapping between the keys of a collection and the ids of its documents.
+
+A *key* is a string, an integer or a UUID. Its id is the collection's *prefix*, such as `links/`, followed by the key.
+A string that begins with that prefix is an id already, and stands for itself. The store gives a final `/` or `|` a
+meaning, so such a key gets a suffix, which `key_of` removes again.
+
+Older releases and other clients may have stored a document under a *bare id*, which is its key without the prefix. So a
+key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`.
+
+Keys are case-sensitive, whereas the store has one place for all *spellings* of an id. A read therefore compares the id
+that it has found (`is_same_id`), and the writer does the same for a write (`ext/pynori_core/writer/spellings.pyx`).
+The case of the prefix does not count, as that of the collection's name does not.
+
+The prefix "" stands for the whole database, whose only keys are ids.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+from uuid import UUID
+
+from pynori.api.names import folded
+from pynori.documents.numbers import id_prefix
+from pynori.errors import InvalidArgument, KeyCollision
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored
+
+Key = str | int | UUID
+
+# It contains a slash, so that no key changes its id which earlier releases have put after the prefix.
+_SUFFIX = "/~"
+# A key that looks as if it had the suffix gets it too, or two keys would share an id.
+_NEEDS_SUFFIX = re.compile(r"[/|](?:/~)*\Z")
+
+
+def id_of(prefix: str, key: Key) -> str:
+    """Return the id that a new document with this key gets. Raises InvalidArgument for a key of another type.
+
+    The result ends with `/` or `|` only for a string such as `links/` or `links|`, which asks for a generated id.
+    """
+    if type(key) is not str:
+        if not isinstance(key, str):
+            return prefix + _text_of_number(prefix, key)
+        key = str.__str__(key)
+    if key.startswith(prefix) or not key:
+        return key
+    if "/" in key and has_prefix(prefix, key):
+        return prefix + key[len(prefix) :]
+    if key[-1] not in "/|~" or not _NEEDS_SUFFIX.search(key):
+        return prefix + key
+    return key if folded(key) == folded(prefix[:-1] + "|") else prefix + key + _SUFFIX
+
+
+def key_of(prefix: str, id: str) -> str:
+    """Return the key for which `id_of` gives an id. An id that has no shorter key is its own."""
+    if not has_prefix(prefix, id):
+        return id
+    rest = id[len(prefix) :]
+    key = rest.removesuffix(_SUFFIX) if _NEEDS_SUFFIX.search(rest) else rest
+    return key if id_of(prefix, key) == prefix + rest else id
+
+
+def number_of(prefix: str, id: str) -> int | None:
+    """Return the integer that is the key of an id, or None."""
+    key = key_of(prefix, id)
+    return int(key) if key.isascii() and key.isdigit() and str(int(key)) == key else None
+
+
+def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
+    """Return the ids that a key may name. If several have documents in the collection, it names the first of them."""
+    if type(key) is int and prefix:  # The two usual cases are spelt out, since each read by key passes here.
+        return f"{prefix}{key}", str(key)
+    if type(key) is str and prefix and "/" not in key and key[-1:] not in "|":
+        return key, prefix + key
+    id = id_of(prefix, key)
+    if not isinstance(key, str):
+        bare_id = id[len(prefix) :]
+        if isinstance(key, UUID):  # It has no case, and some systems write it in capitals.
+            return id, prefix + bare_id.upper(), bare_id, bare_id.upper()
+        return id, bare_id
+    if len(id) == len(key) or key[-1] in "/|":
+        return (id,)
+    # The bare id comes first, since no other string names its document.
+    return key if type(key) is str else str.__str__(key), id
+
+
+def bare_id_of(prefix: str, key: Key) -> str:
+    """Return the id without the prefix that a key may name, or "" if there is none."""
+    ids = ids_for(prefix, key)
+    if len(ids) == 1:
+        return ""
+    return ids[0] if isinstance(key, str) else ids[0][len(prefix) :]
+
+
+def is_key_of(prefix: str, key: object, id: str) -> bool:
+    """Return whether a value is a key that names an id."""
+    if key == id or (type(key) is str and id == prefix + key and "/" not in key):
+        return True
+    if key is None or isinstance(key, bool) or not isinstance(key, str | int | UUID):
+        return False
+    if not prefix or not has_prefix(prefix, id):
+        return str(key) == id
+    return id_of(prefix, key) == id_of(prefix, id)
+
+
+def has_prefix(prefix: str, id: str) -> bool:
+    return id.startswith(prefix) or folded(id[: len(prefix)]) == folded(prefix)
+
+
+def is_same_id(id: str, stored: Stored) -> bool:
+    """Return whether a document that the store has found under an id really has that id, and not another spelling."""
+    return id == stored.id or are_same_ids(stored.collection, id, stored.id)
+
+
+def are_same_ids(collection: str, first: str, second: str) -> bool:
+    """Return whether two ids in a collection differ at most in the case of its prefix."""
+    if first == second:
+        return True
+    prefix = id_prefix(collection)
+    return first[len(prefix) :] == second[len(prefix) :] and has_prefix(prefix, first) and has_prefix(prefix, second)
+
+
+def collision(stored_id: str) -> KeyCollision:
+    """Return the error that the writer would raise for a write under another spelling of this id."""
+    return KeyCollision(
+        f"the id differs only in case from that of document '{stored_id}'. Use that spelling, or another key."
+    )
+
+
+def _text_of_number(prefix: str, key: Key) -> str:
+    if prefix and isinstance(key, UUID):
+        return str(key)
+    if not prefix or isinstance(key, bool) or not hasattr(key, "__index__"):
+        kinds = "a string, an integer or a UUID" if prefix else "a string"
+        raise InvalidArgument(f"an id must be {kinds}, got {key!r:.60}")
+    return str(int(key))
