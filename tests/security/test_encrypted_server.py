@@ -332,7 +332,6 @@ def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any])
     asyncio.run(run())
 
 
-@pytest.mark.usefixtures("one_megabyte")
 def test_kept_files_are_taken_over_with_their_key(certificates: Certificates, settings: dict[str, Any]) -> None:
     """The nodes compare encrypted folders, and no copy of their documents is ever made in the clear."""
     data = settings["data_dir"]
@@ -360,6 +359,7 @@ def test_kept_files_are_taken_over_with_their_key(certificates: Certificates, se
     asyncio.run(run())
 
 
+@pytest.mark.usefixtures("one_megabyte")
 def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certificates, settings: dict[str, Any]) -> None:
     """Another database is served meanwhile. Afterwards it takes writes, and its index goes on."""
     folder = settings["data_dir"] / "Databases" / "Vault"
