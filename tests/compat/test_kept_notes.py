@@ -32,7 +32,7 @@ def test_the_golden_commands_leave_their_notes(commands, expected):
     state = {}
     for index, entry in enumerate(GOLDEN["entries"], FIRST_INDEX):
         apply(state, commands[entry["name"], entry["version"]], entry["fields"], index)
-        prefixes = (kept_files.PREFIX, kept_files.COPIES_PREFIX)
+        prefixes = (kept_files.PREFIX, kept_files.COPIES_PREFIX, kept_files.COVERED_PREFIX)
         notes = {key: note for (_, key), note in state.items() if key.startswith(prefixes) and note is not None}
         assert notes == entry[expected], (index, entry["name"])
 

@@ -20,6 +20,7 @@ from pynori.cluster.model.records import Record
 
 PREFIX: Final = "kept_files/"  # before the name of the folders, which is case-sensitive, in the table `cluster`
 COPIES_PREFIX: Final = "kept_copies/"  # likewise, for `note_copies`
+COVERED_PREFIX: Final = "kept_covered/"  # likewise, for `note_covered`
 
 
 def note(view: View, record: Record, nodes: Collection[str], index: int, is_partial: bool) -> None:
@@ -32,6 +33,27 @@ def note(view: View, record: Record, nodes: Collection[str], index: int, is_part
         return
     name = record["DatabaseName"]
     view.put("cluster", PREFIX + name, dict.fromkeys(nodes, -index if is_partial else index) | _deletions(view, name))
+
+
+def note_covered(view: View, record: Record, tag: str, covered: str | None) -> None:
+    """Note the change vector of a remaining instance, beyond which the kept files of a removed one have unsent writes.
+
+    None says that they have none, or that those were given up. A strong instance has no writes of its own.
+    """
+    name = record["DatabaseName"]
+    if covered is None or strong.is_strong(record) or sharding.is_numbered(record):
+        _forget_covered(view, name, [tag])
+    else:
+        view.put("cluster", COVERED_PREFIX + name, (view.get("cluster", COVERED_PREFIX + name) or {}) | {tag: covered})
+
+
+def _forget_covered(view: View, name: str, nodes: Collection[str]) -> None:
+    vectors = view.get("cluster", COVERED_PREFIX + name) or {}
+    remaining = {tag: vector for tag, vector in vectors.items() if tag not in nodes}
+    if not remaining:
+        view.delete("cluster", COVERED_PREFIX + name)
+    elif remaining != vectors:
+        view.put("cluster", COVERED_PREFIX + name, remaining)
 
 
 def outdate(view: View, name: str) -> None:
@@ -107,6 +129,7 @@ def forget_node(view: View, tag: str) -> None:
 
 def forget(view: View, name: str, nodes: Collection[str]) -> None:
     """Take nodes out of the note of a database."""
+    _forget_covered(view, name, nodes)
     deletions = _deletions(view, name)
     remaining = {tag: index for tag, index in deletions.items() if tag not in nodes}
     if not remaining:

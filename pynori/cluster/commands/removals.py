@@ -27,7 +27,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     - keeper: the node of the copy that stays.
     - expected_index: the stamp of the topology under which the two were compared.
     - hard: whether the files are removed. If `covered` is a change vector, they are removed only if they hold nothing
-      beyond it.
+      beyond it. Kept files that hold more have unsent writes.
     - notes_kept_files, which may be missing: whether the state remembers files that are not removed.
     - shrinks: whether the replication factor is lowered.
     - reason and at: for the list of decisions that operators see.
@@ -46,6 +46,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         instance_files.note_unremoved(view, record, [tag], index, covered)
     elif fields.get("notes_kept_files"):
         kept_files.note(view, record, [tag], index, is_partial=True)
+        kept_files.note_covered(view, record, tag, fields["covered"])
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
 

@@ -215,6 +215,7 @@ class DatabaseRecords:
         self, name: str, before: Topology, tag: str, terms: Terms, step: Delete, reason: str, at: str
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
+        is_settled = terms.keeps_files and not step.loss  # Nobody needs to read the kept files for unsent writes.
         fields = {
             "name": name,
             "node": tag,
@@ -222,7 +223,7 @@ class DatabaseRecords:
             "expected_index": before.stamp,
             "hard": not terms.keeps_files,
             "notes_kept_files": terms.keeps_files,
-            "covered": step.covered,
+            "covered": None if is_settled else step.covered,
             "shrinks": not terms.keeps_factor,
             "reason": reason,
             "at": at,

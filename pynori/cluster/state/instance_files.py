@@ -74,6 +74,11 @@ class InstanceFiles:
         latest = max([0, *deletions.values()])
         return {tag for tag, index in deletions.items() if index < latest}
 
+    def kept_covered(self, name: str) -> str | None:
+        """Return the change vector beyond which the kept files on this node have unsent writes, if they may have any."""
+        vectors: dict[str, str] = self._replica.tables["cluster"].get(kept_files.COVERED_PREFIX + name, {})
+        return vectors.get(self._replica.node_tag)
+
     def kept_copies(self, name: str) -> tuple[list[str], int | None]:
         """Return the nodes that had a copy when a database was deleted with its files kept, and its epoch, if any."""
         copies = self._replica.tables["cluster"].get(kept_files.COPIES_PREFIX + name)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
@@ -109,6 +109,8 @@ class Databases(OpenDatabases):
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
         self._conditions: object = None  # to which `look_at_majority` has adapted the resting databases
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
+        # This gets a name and a tag, and runs `check_addition` on that node. It is set once nodes can call each other.
+        self.check_addition_on: Callable[[str, str], Awaitable[None]] | None = None
 
     def names(self) -> list[str]:
         """Return the names of all databases, open or not, in order. A sharded database is listed once."""
@@ -446,6 +448,9 @@ class Databases(OpenDatabases):
             node = next(tag for tag in planned if tag not in before)
             survey = await self.keys.survey(sharding.plain_name(name))
             await self.keys.supply(sharding.plain_name(name), [node, *(tag for tag in before if tag in survey)], survey)
+        for tag in added(state.records.topology(name)).instances:
+            if tag not in before and self.check_addition_on is not None:
+                await self.check_addition_on(state.records.shared(name)["DatabaseName"], tag)
         await state.records.change_topology(name, added)
         after = state.records.topology(name)
         new_tags = (tag for tag in (*after.instances, *after.awaited) if tag not in (*before, *awaited_before))
@@ -455,6 +460,10 @@ class Databases(OpenDatabases):
                 await self._wait_for_conversion(name)
             await self.made_elsewhere(name)
         return chosen
+
+    async def check_addition(self, name: str) -> None:
+        """Raise OperationFailed if this node would refuse a new instance of a database (`earlier_folders.py`)."""
+        await self._instances.check_addition(name)
 
     async def set_disabled(self, name: str, disabled: bool) -> int:
         """Close a database and keep it closed, or open it again; returns the raft index."""

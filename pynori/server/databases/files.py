@@ -9,8 +9,7 @@ A folder is *left over* if it has stayed although nobody has asked for that: at 
 writes, or in an old copy of the data directory. Only the database that it came from takes it back. Any other one of
 that name puts it aside.
 
-Files that a deletion has kept go only to a new database. An instance that is added later puts them aside too, because
-they may have documents whose deletion no member remembers.
+`earlier_folders.py` has the rules by which a new instance takes over such a folder, or one that a deletion has kept.
 """
 
 from __future__ import annotations
@@ -41,6 +40,7 @@ from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
+from pynori.server.databases.earlier_folders import EarlierFolder, must_put_aside
 from pynori.server.databases.folder_owners import is_owner, set_owner
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 from pynori.server.parts.completeness import has_joined_late
@@ -156,10 +156,7 @@ class DatabaseFiles:
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
-        if may_make and path is not None and self._is_in_the_way(name) and not _has_served(path, group):
-            aside = await self.put_aside(name)
-            log.warn("databases", f"the folder of {name} was left over from another database, and is {aside}", db=name)
-        successor_mark = await self._put_kept_aside(name, path) if may_make and path is not None else None
+        successor_mark = await self._make_room(name, path) if may_make and path is not None else None
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         may_create = may_make or was_forgotten
         if path is not None and (filesystem.exists(path) or not may_create):
@@ -180,19 +177,74 @@ class DatabaseFiles:
             raise
         return database
 
-    async def _put_kept_aside(self, name: str, path: Path) -> Path | None:
-        """Make room for an added instance where a deletion has kept files. Return the mark for its new folder, if any.
+    async def _make_room(self, name: str, path: Path) -> Path | None:
+        """Put aside the folder that a new instance finds, unless it takes that over. Raises OperationFailed.
 
-        The mark tells the two folders apart if the node restarts before the cluster has heard of the new one.
+        Returns the mark that a newly made folder needs, if any.
         """
-        deletion = self._state.files.kept_on(name).get(self._state.node_tag)
-        if deletion is None:
-            return None
-        mark = path / f"{_REPLACES}{abs(deletion)}"
-        if filesystem.exists(path) and not filesystem.exists(mark):
+        mark = self._successor_mark(name, path)
+        if await self.must_put_aside(name):
             aside = await self.put_aside(name)
-            log.warn("databases", f"the kept files of {name} are outdated, and are now {aside}", db=name)
+            log.warn("databases", f"the folder of {name} was outdated or left over, and is now {aside}", db=name)
+        elif mark is not None and filesystem.exists(path):
+            await asyncio.to_thread(_create_mark, mark)
         return mark
+
+    def _successor_mark(self, name: str, path: Path) -> Path | None:
+        """Return the file that tells an added instance's folder from kept files, until the cluster has heard of it."""
+        deletion = self._state.files.kept_on(name).get(self._state.node_tag)
+        return None if deletion is None else path / f"{_REPLACES}{abs(deletion)}"
+
+    async def must_put_aside(self, name: str) -> bool:
+        """Return whether a new instance of a closed database would rename its folder. Raises OperationFailed."""
+        if (path := self.path(name)) is None or not filesystem.exists(path):
+            return False
+        mark = self._successor_mark(name, path)
+        is_own = self._is_own(name)
+        is_successor = mark is not None and filesystem.exists(mark) and not self.is_left_over(name)
+        folder = EarlierFolder(
+            path,
+            self._state.node_tag,
+            is_foreign=not is_own and self._is_in_the_way(name),
+            is_kept=mark is not None and not is_successor,
+            has_unsent_writes=False if is_successor else await self.find_unsent_writes(name),
+            can_merge=self._can_merge(name),
+        )
+        return must_put_aside(folder)
+
+    def _can_merge(self, name: str) -> bool:
+        """Return whether a new instance on this node is not strong, or will not be when it is added."""
+        records = self._state.records
+        will_be_strong = records.has(name) and not records.is_here(name) and strong.delays_copies(records.shared(name))
+        return not (will_be_strong or self.copies.is_strong(name))
+
+    def _is_own(self, name: str) -> bool:
+        """Return whether the folder of a name has served the database that has this name now."""
+        path = self.path(name)
+        if path is None or not self._state.records.has(name) or not filesystem.exists(path):
+            return False
+        group = self._state.records.group_id(name)
+        return is_owner(path, group) or read_mark(path).group == group
+
+    async def find_unsent_writes(self, name: str) -> bool | None:
+        """Return whether the folder of a removed instance has writes that the members lack, or None if that is unknown."""
+        if not self._is_own(name):
+            return False
+        if self.has_unsent_writes(name):
+            return True
+        files = self._state.files
+        if (covered := files.kept_covered(name)) is None:
+            # Releases up to 0.4.0 have neither outdated the files of a removed instance nor noted what the others had.
+            return None if files.kept_on(name).get(self._state.node_tag, 0) > 0 else False
+        if (vector := await self._read_stored_vector(name)) is None:
+            return None
+        return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(vector))
+
+    async def _read_stored_vector(self, name: str) -> str | None:
+        """Return the change vector that an existing folder stores, also if its database has become strong since."""
+        path = self.path(name)
+        assert path is not None
+        return await self._read_closed(name, path, lambda database: database.change_vector)
 
     async def _open(self, name: str, path: Path) -> Database:
         if not filesystem.exists(path):
@@ -380,10 +432,6 @@ def _create_mark(mark: Path) -> None:
     """Create an empty file durably. This blocks."""
     mark.touch(0o600)
     sync_directory(mark.parent)
-
-
-def _has_served(folder: Path, group: str) -> bool:
-    return is_owner(folder, group) or read_mark(folder).group == group
 
 
 def no_key(name: str, tag: str) -> WrongKey:

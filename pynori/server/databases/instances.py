@@ -20,7 +20,7 @@ import contextlib
 from contextlib import nullcontext
 
 from pynori import limits
-from pynori.cluster.commands import held_names
+from pynori.cluster.commands import held_names, kept_files
 from pynori.cluster.commands.nodes import RUNS
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import strong
@@ -86,6 +86,30 @@ class Instances:
                     self._tasks.start(f"record of {key}", self.follow(key))
             elif table == "transactions":
                 self._apply_transactions(key)
+            elif table == "cluster" and key.startswith(kept_files.COVERED_PREFIX):
+                self._start_check_of_kept(key.removeprefix(kept_files.COVERED_PREFIX))
+
+    def _start_check_of_kept(self, name: str) -> None:
+        """Look for unsent writes in the kept files of an instance that was removed without a hand-over."""
+        if self._state.files.kept_covered(name) is not None and not self._databases.is_closing:
+            self._tasks.start(f"kept files of {name}", self._check_kept(name))
+
+    async def _check_kept(self, name: str) -> None:
+        await self.follow(to_lower(name))  # This closes the instance.
+        async with self._databases.turn(name):
+            if self._is_absent(name) and await self._files.find_unsent_writes(name):
+                await self._keep_unsent_writes(name)
+
+    def _is_absent(self, name: str) -> bool:
+        """Return whether a database exists, and this node neither has an instance of it nor has its files open."""
+        records = self._state.records
+        return records.has(name) and not records.is_here(name) and self._databases.look_up(to_lower(name))[0] is None
+
+    async def check_addition(self, name: str) -> None:
+        """Raise OperationFailed if this node would refuse a new instance because of the folder that it has."""
+        async with self._databases.turn(name):
+            if self._is_absent(name) and self._state.files.deleted_here(name) is None:
+                await self._files.must_put_aside(name)
 
     def _follow_all_records(self) -> None:
         self._state_changed({("records", key) for key in self._state.tables["records"]})
@@ -297,13 +321,14 @@ class Instances:
         elif await self._files.read_vector(name) is None:
             await self._put_aside(name, "cannot be read")
         else:
-            # The next instance of the database on this node takes these files over.
-            self._with_unsent_writes.add(name)
-            log.error(
-                "databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name
-            )
-            with contextlib.suppress(OSError):  # the problem then lasts until the process ends
-                await self._files.note_unsent_writes(name)
+            await self._keep_unsent_writes(name)
+
+    async def _keep_unsent_writes(self, name: str) -> None:
+        """Report and mark the folder of a deleted instance, which the next one on this node takes over."""
+        self._with_unsent_writes.add(name)
+        log.error("databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name)
+        with contextlib.suppress(OSError):  # the problem then lasts until the process ends
+            await self._files.note_unsent_writes(name)
 
     async def _remove_strong(self, name: str, database: Database | None, is_covered: bool) -> None:
         """Remove the files of a strong instance if the others are known to have all its commits."""
@@ -355,8 +380,11 @@ class Instances:
             self._tasks.start(f"deletion of {name}", self.follow(to_lower(name)))
         await self._files.sweep()
         self._files.migrate_folder_names()
-        elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
-        self._with_unsent_writes.update(filter(self._files.has_unsent_writes, elsewhere))
+        for name in filter(self._is_absent, self._state.records.names()):
+            if self._files.has_unsent_writes(name):
+                self._with_unsent_writes.add(name)
+            else:
+                self._start_check_of_kept(name)
 
         async def open_one(name: str) -> None:
             async with self._opening:

@@ -100,7 +100,7 @@ class DatabaseReplication(Replication, Part):
             return False
         is_empty = not self._database.last_etag and not self._transactions.last_applied
         if not self._topology.is_founder(self._state.node_tag):
-            return is_empty or self._state.files.is_unmade(name)  # It may have the files of a deleted instance.
+            return is_empty or self._state.files.is_unmade(name)  # It may have a folder with unsent writes.
         return is_empty and self._transactions.first_command > 1
 
     async def _settle_tombstones(self) -> int:

@@ -19,6 +19,8 @@ from pynori.server.databases.databases import Databases
 from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "has folder"
+ADDITION_CALL: Final = "check addition"
+ADDITION_S_MAX: Final = 2.0  # A node that hangs delays the command that gives it an instance for this long.
 RESPONSE_S_MAX: Final = 0.5  # A node that hangs delays the creation of an unsharded database for this long.
 
 
@@ -26,6 +28,22 @@ def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> b
     """Handle another node's call: return whether this node has a folder that a new database would take over."""
     files = databases.files
     return files.exist(name) and not files.is_left_over(name) and state.files.deleted_here(name) is None
+
+
+async def serve_addition(databases: Databases, name: str, *_: object) -> None:
+    """Handle another node's call for `Databases.check_addition`."""
+    await databases.check_addition(name)
+
+
+async def check_addition(network: Network, name: str, node: str) -> None:
+    """Raise OperationFailed if a node says that its folder is in the way of a new instance.
+
+    A node that does not respond gets the instance, and then refuses to open it.
+    """
+    if network.is_reachable(node):
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(ADDITION_S_MAX):
+                await network.send(Instance(node, name, ""), ADDITION_CALL, ())
 
 
 async def kept_shards(state: ClusterState, network: Network, name: str) -> list[dict[str, Any]]:

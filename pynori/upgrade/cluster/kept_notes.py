@@ -1,7 +1,8 @@
 """Gives the entries of releases up to 0.4.0 the effects on the notes of kept files that they had then.
 
-Those releases outdated no files and noted no copies. They did not note the files of a database that was being divided,
-nor those of a removal that the supervisor finished. A node left a note as soon as it was given an instance.
+Those releases outdated no files, and noted neither copies nor change vectors. They did not note the files of a database
+that was being divided, nor those of a removal that the supervisor finished. A node left a note as soon as it was given
+an instance.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def apply_without_outdating(command: Command, view: View, fields: Fields, index:
     noted_files = _noted_files(command, view, fields)
     result = command.apply(view, fields, index)
     for (table, key), value in list(view.changes.items()):
-        if table == "cluster" and key.startswith(kept_files.COPIES_PREFIX):
+        if table == "cluster" and key.startswith((kept_files.COPIES_PREFIX, kept_files.COVERED_PREFIX)):
             del view.changes[table, key]
         elif table == "cluster" and key.startswith(kept_files.PREFIX) and value is not None:
             deletions = {tag: abs(at) for tag, at in value.items() if noted_files or abs(at) != index}

@@ -75,7 +75,7 @@ async def forget_sequence(database: Database) -> None:
 
 
 async def require_copy(database: Database, sequence: Sequence) -> None:
-    """Have an added instance take a copy, although it has found the kept files of an earlier one."""
+    """Have an added instance take a copy, although it has found a folder that was left over or copied in."""
     batch = adoption_batch(0)
     batch.set_position(_ADDED, sequence.epoch)
     await database.submit_here(batch, is_accepted=True)

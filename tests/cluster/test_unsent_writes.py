@@ -1,0 +1,102 @@
+"""A kept folder with acknowledged writes that the members lack is merged or refused, and never put aside."""
+
+import shutil
+
+import pytest
+
+from pynori.cluster.commands import kept_files
+from pynori.errors import OperationFailed
+from tests.backup.test_tasks import ask
+from tests.cluster.cluster_of_nodes import run
+from tests.system.recovery.test_slips import keys_of_problems
+from tests.system.recovery.test_together import DB, command, create, stored
+from tests.waiting import until
+
+
+async def remove_silent_node(cluster, monkeypatch, *, has_unsent_write=True):
+    """Remove the instance of node C with its files kept while it is down. Return the nodes A and C, and its folder."""
+    a, _, c = await cluster.of(3)
+    await create(a, "AC")
+    await ask(a, "PUT", f"{DB}/docs?id=shared", {}, 201)
+    await until(lambda: stored(c, "shared") and "C" in a.state.records.topology("db").members)
+    folder = c.server.databases.files.path("db")
+    monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+    await c.server.databases.find("db").replication.close()
+    if has_unsent_write:
+        await ask(c, "PUT", f"{DB}/docs?id=own", {}, 201)
+    await c.stop()
+    await command(a, "database", "remove-node", "db", "C", "--keep-files")
+    return a, c, folder
+
+
+async def start_without_sending(a, c):
+    """Start node C, which cannot send its write to a database that is disabled."""
+    await a.server.databases.set_disabled("db", True)
+    await c.start()
+    await until(lambda: c.state.records.is_disabled("db") and a.server.sharding.network.is_reachable("C"))
+    await a.server.databases.set_disabled("db", False)
+    assert not stored(a, "own")
+
+
+def folders_put_aside(folder):
+    return list(folder.parent.glob("db.*.old"))
+
+
+def test_an_unsent_write_in_kept_files_is_reported_and_merged(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, c, folder = await remove_silent_node(cluster, monkeypatch)
+        await start_without_sending(a, c)
+        await until(lambda: "unsent-writes" in keys_of_problems(c))
+        await command(a, "database", "add-node", "db", "C")
+        await until(lambda: stored(a, "own") and stored(c, "own") and not a.state.files.kept_on("db"))
+        assert "unsent-writes" not in keys_of_problems(c) and not folders_put_aside(folder)
+        assert kept_files.COVERED_PREFIX + "db" not in a.state.tables["cluster"]
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("has_unsent_write", [True, False])
+def test_a_node_that_is_added_while_it_is_down_merges_only_unsent_writes(tmp_path, monkeypatch, has_unsent_write):
+    async def steps(cluster):
+        a, c, folder = await remove_silent_node(cluster, monkeypatch, has_unsent_write=has_unsent_write)
+        await command(a, "database", "add-node", "db", "C")
+        await c.start()
+        await until(lambda: not a.state.files.kept_on("db") and stored(c, "shared"))
+        await until(lambda: bool(stored(a, "own")) is has_unsent_write)
+        assert len(folders_put_aside(folder)) == (0 if has_unsent_write else 1)
+
+    run(tmp_path, steps)
+
+
+def test_unsent_writes_are_not_overwritten_by_the_copy_of_a_strong_database(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, c, folder = await remove_silent_node(cluster, monkeypatch)
+        await start_without_sending(a, c)
+        await command(a, "database", "consistency", "db", "strong")
+        await until(lambda: c.state.raft_index >= a.state.raft_index)
+        with pytest.raises(OperationFailed, match=r"on node C has writes that the members lack.*cannot merge"):
+            await a.server.databases.add_instance("db", "C", None)
+        assert a.state.records.instances("db") == ["A"]
+        shutil.move(folder, tmp_path / "moved")
+        await a.server.databases.add_instance("db", "C", None)
+        await until(lambda: stored(c, "shared"))
+
+    run(tmp_path, steps)
+
+
+def test_files_that_an_earlier_release_has_kept_wait_for_a_choice(tmp_path, monkeypatch):
+    def note_as_in_0_4(view, record, tag, covered):
+        key = kept_files.PREFIX + record["DatabaseName"]
+        view.put("cluster", key, {tag: abs(view.get("cluster", key)[tag])})
+
+    async def steps(cluster):
+        monkeypatch.setattr(kept_files, "note_covered", note_as_in_0_4)
+        a, c, folder = await remove_silent_node(cluster, monkeypatch)
+        await start_without_sending(a, c)
+        with pytest.raises(OperationFailed, match=r"may have writes.*move it out.*empty file `unsent`"):
+            await a.server.databases.add_instance("db", "C", None)
+        (folder / "unsent").touch()
+        await a.server.databases.add_instance("db", "C", None)
+        await until(lambda: stored(a, "own"))
+
+    run(tmp_path, steps)
