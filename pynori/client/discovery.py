@@ -45,6 +45,7 @@ from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.reporting.commands import format_group_command
 
 _NOT_ALLOWED = (Forbidden.status, Unauthenticated.status, TooManyFailures.status)
+_SECOND_OPINION_MS = 1_000  # for each further node, once one has supplied an unconfirmed topology
 _CLUSTER_SUFFIX = ".cluster"  # of the file with the id, which stands beside the one with the addresses
 
 
@@ -61,6 +62,7 @@ class Topology(msgspec.Struct, rename="pascal"):
     shards: list[ListedShard] = []
     consistency: str = ""
     may_be_outdated: bool = False  # The node may run on an old image, and has not caught up.
+    is_unconfirmed: bool = False  # The node could not make sure that the name still belongs to this database.
     is_multi_master: bool = False
     is_converting: bool = False  # The multi-master database is about to be strong.
     cluster_id: str = ""
@@ -147,12 +149,14 @@ class Discovery:
         reasons: list[str] = []
         mismatch: ProtocolMismatch | None = None
         lacking: Node | None = None  # the first given node that responds, but does not have the database
+        tried: list[Address] = []
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
                 break
+            tried.append(address)
             node = Node(address, self.tls)
             try:
-                return self._ask_first(node, timeout_ms)
+                return self._bind(self._ask_first(node, timeout_ms), tried)
             except OtherProtocol as error:
                 mismatch = mismatch or error.mismatch
             except NoAnswer as error:
@@ -170,7 +174,7 @@ class Discovery:
                 raise DatabaseDoesNotExist(self._name)
             try:
                 self._create(lacking)
-                return self._ask_first(lacking, self._options.timeout_ms)
+                return self._bind(self._ask_first(lacking, self._options.timeout_ms), tried)
             except NoAnswer as error:
                 reasons.append(str(error))
         raise not_reachable(self._name, reasons)
@@ -196,9 +200,27 @@ class Discovery:
                 raise reply.error()
             if not reply.json()["IsEncrypted"]:
                 raise WrongKey(f"the database '{self._name}' is not encrypted, but a key was given")
+        return topology
+
+    def _bind(self, topology: Topology, tried: list[Address]) -> Topology:
+        """Keep to the database of a topology from now on, or to that of a confirmed one. Return the one chosen."""
+        if topology.is_unconfirmed:
+            topology = self._find_confirmed(topology, tried) or topology
         self.cluster_id = topology.cluster_id
         self._database_id = topology.database_identity
         return topology
+
+    def _find_confirmed(self, unconfirmed: Topology, tried: list[Address]) -> Topology | None:
+        """Return the topology from another node of the same cluster, if one that has a majority responds quickly."""
+        listed = [Address.parse(instance.url) for instance in unconfirmed.nodes]
+        for address in dict.fromkeys([*self._given, *self._cached(), *listed]):
+            if address in tried:
+                continue
+            with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden, Unauthenticated, TooManyFailures):
+                topology = self._ask_first(Node(address, self.tls), min(self._options.timeout_ms, _SECOND_OPINION_MS))
+                if not topology.is_unconfirmed and topology.cluster_id == unconfirmed.cluster_id:
+                    return topology
+        return None
 
     def create_node(self, address: Address) -> Node:
         """Return a node whose requests reach only the database that `first` has found."""
@@ -225,7 +247,14 @@ class Discovery:
         return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
 
     def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
-        path = with_query("/topology", name=self._name, shards="true", cluster="true", identity="true")
+        path = with_query(
+            "/topology",
+            name=self._name,
+            shards="true",
+            cluster="true",
+            identity="true",
+            confirmWithinMs=str(timeout_ms // 2),
+        )
         reply = node.send(Call("GET", path), timeout_ms)
         if "database-missing" in reply.fields:
             refusal = reply.error()

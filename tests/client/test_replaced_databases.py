@@ -5,14 +5,17 @@ import json
 import pickle
 import signal
 import socket
-from contextlib import closing
+import threading
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 import pytest
 
 import pynori
+from pynori.client.discovery import Discovery
 from pynori.errors import DatabaseClosed, DatabaseDoesNotExist, DuplicateValue
+from tests.servers import stop_all
 from tests.sharding.databases import EVENTUAL, Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
 from tests.waiting import wait_until
@@ -198,6 +201,62 @@ def test_a_node_that_has_missed_the_replacement_catches_up_before_it_refuses(clu
         finally:
             lagging.process.send_signal(signal.SIGCONT)
         assert connection.getresponse().status == 200
+
+
+@contextmanager
+def missed_replacement(cluster, server, name):
+    """Replace a database while a node is frozen. Yield that node, which goes on a little after the block has begun."""
+    lagging = cluster.nodes[2]
+    wait_until(lambda: identity_of(Endpoint(lagging.url), name), ignore=(Refused,))
+    thaw = threading.Timer(0.3, lagging.process.send_signal, [signal.SIGCONT])
+    lagging.process.send_signal(signal.SIGSTOP)
+    try:
+        replace(server, name, "single")
+        thaw.start()
+        yield lagging
+    finally:
+        thaw.cancel()
+        lagging.process.send_signal(signal.SIGCONT)
+
+
+@pytest.mark.parametrize("attempt", range(3))
+def test_opening_through_a_node_that_has_missed_the_replacement_finds_the_successor(cluster, server, attempt):
+    name = f"opened-{attempt}"
+    create(server, name, "single")
+    with missed_replacement(cluster, server, name) as lagging, pynori.open(f"{lagging.url}/{name}") as db:
+        db.put("things/a", {})
+
+
+def test_an_unconfirmed_identity_gives_way_to_a_confirmed_one(cluster, server, monkeypatch):
+    create(server, "doubted", "single")
+    doubtful = cluster.nodes[2]
+    ask_within = Discovery._ask_within
+
+    def respond_with_old_state(self, node, timeout_ms):
+        topology = ask_within(self, node, timeout_ms)
+        if node.url == doubtful.url:
+            topology.database_identity = "earlier"
+            topology.is_unconfirmed = True
+        return topology
+
+    monkeypatch.setattr(Discovery, "_ask_within", respond_with_old_state)
+    with pynori.open(f"{doubtful.url}/doubted") as db:
+        db.put("things/a", {})
+
+
+def test_a_node_without_a_majority_still_opens_what_it_serves(tmp_path):
+    with running_cluster(tmp_path, 3) as own_cluster:
+        first, *others = own_cluster.nodes
+        server = Endpoint(first.url)
+        urls = [create(server, kind, kind) for kind in ("single", "eventual")]
+        for url in urls:
+            with pynori.open(url) as db:
+                db.put("things/a", {})
+        assert stop_all(others) == [0, 0]
+        assert server.ask("GET", "/topology", name="single", identity="true", confirmWithinMs=50)["IsUnconfirmed"]
+        for url in urls:
+            with pynori.open(url, timeout=1) as db:
+                assert db.get("things/a") is not None
 
 
 def test_a_handle_goes_on_through_all_that_leaves_its_database_the_same(server):

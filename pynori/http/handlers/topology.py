@@ -17,8 +17,8 @@ from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.cluster.state.roll_call import abstaining_nodes
 from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable, PynoriError, Unavailable
 from pynori.http.core.access import Permission
-from pynori.http.core.request import Request
-from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
+from pynori.http.core.request import CLUSTER, Request
+from pynori.http.core.response import SERVER_VERSION, Reply, Response, encode_json, json_response
 from pynori.letters import to_lower
 from pynori.protocol.hello import PROTOCOL
 from pynori.replication.relay import relay
@@ -27,6 +27,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.relocation import check_shards_can_move
 
 _RESPONSIBLE_WAIT_S = 1.0  # after which a worker gets the address of the node that it has asked
+_CONFIRM_MS_MAX = 2_000  # after which a client that opens a database gets an unconfirmed topology
 
 BUILD = {
     "BuildVersion": 72000,
@@ -59,10 +60,32 @@ def license_status(request: Request) -> Response:
     return json_response(LICENSE)
 
 
-def database(request: Request) -> Response:
+def database(request: Request) -> Reply:
     """Return the nodes of a database, from which a client chooses; with `identity`, DatabaseIdentity."""
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
+    is_opening = request.flag("identity") and CLUSTER not in request.fields
+    if is_opening and not request.server.state.driver.is_alone:
+        return _confirm_database(request, name)
+    return json_response(_describe_database(request, name))
+
+
+async def _confirm_database(request: Request, name: str) -> Response:
+    """Respond to a client that will keep to the identity, so that it does not get that of a deleted database.
+
+    A node without a majority may still serve the database. It responds too, and says that it could not make sure.
+    """
+    wait_ms = min(request.number("confirmWithinMs", _CONFIRM_MS_MAX), _CONFIRM_MS_MAX)
+    try:
+        async with asyncio.timeout(wait_ms / 1_000):
+            await request.server.state.driver.read_barrier()
+    except PynoriError, TimeoutError:
+        return json_response(_describe_database(request, name) | {"IsUnconfirmed": True})
+    return json_response(_describe_database(request, name))
+
+
+def _describe_database(request: Request, name: str) -> dict[str, Any]:
+    """Return the topology of a database as this node knows it."""
     state = request.server.state
     state.refuse_if_left()  # A client that hears of a missing database would ask no other node, or create it.
     if refusal := state.recovery.refusal(name):
@@ -72,7 +95,7 @@ def database(request: Request) -> Response:
         topology = state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")) | cluster_id
         if request.flag("identity"):
             topology["DatabaseIdentity"] = shard_map.id
-        return json_response(topology)
+        return topology
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     topology = state.shapes.database_topology(name, request.base_url(), request.node_urls()) | cluster_id
@@ -86,7 +109,7 @@ def database(request: Request) -> Response:
         _put_leader_first(request, name, topology["Nodes"])
     elif state.recovery.may_be_old:
         topology["MayBeOutdated"] = True
-    return json_response(topology)
+    return topology
 
 
 def _put_leader_first(request: Request, name: str, nodes: list[dict[str, Any]]) -> None:
