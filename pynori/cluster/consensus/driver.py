@@ -28,7 +28,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields
-from pynori.cluster.consensus import preconditions
+from pynori.cluster.consensus import bound_requests, preconditions
 from pynori.cluster.consensus.proposals import Agreed, Proposals
 from pynori.cluster.consensus.raft_log import RaftLog
 from pynori.cluster.consensus.reads import ReadBarriers
@@ -273,7 +273,7 @@ class Driver:
     async def _propose(self, name: str, fields: Fields, version: int) -> Agreed:
         self._check_open()
         self._check_leader_is_heard()
-        number = self._proposals.add(name, version, fields)
+        number = self._proposals.add(name, version, bound_requests.with_binding(name, fields))
         self._take_soon()
         return await self._proposals.result(number)
 

@@ -16,6 +16,7 @@ from pynori_core.base import EngineError
 from pynori.cluster.commands.nodes import change_membership, check_membership
 from pynori.cluster.commands.table import COMMANDS, is_known
 from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.bound_requests import check_binding
 from pynori.cluster.consensus.entries import Recent, decode_proposal
 from pynori.cluster.consensus.proposals import Agreed
 from pynori.cluster.consensus.store import Changed, Loaded, Store
@@ -88,7 +89,7 @@ class StateMachine:
             if proposal.since and self._recent.is_too_old(proposal, entry.index):
                 raise OutcomeNotKnown(f"it is too late to tell whether the cluster agreed on '{proposal.name}'")
             command = commands[(proposal.name, proposal.version)]
-            result = entry.index, command.apply(view, proposal.fields, entry.index)
+            result = entry.index, command.apply(view, check_binding(view, proposal.fields), entry.index)
         except (EngineError, OSError, MemoryError) as error:
             if not isinstance(error, PynoriError):
                 raise  # A local failure. This node must not go on with a state that differs from the others'.

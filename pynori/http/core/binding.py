@@ -10,8 +10,8 @@ changes it afterwards. The shards of a database share it.
 
 from __future__ import annotations
 
+from pynori.cluster.consensus.bound_requests import replaced_error
 from pynori.cluster.model.records import values_id
-from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseDoesNotExist
 from pynori.protocol.fields import explain_reformation, split_identity
@@ -39,15 +39,12 @@ def is_other_database(state: ClusterState, identity: bytes, name: str) -> bool:
 
 
 def require_identity(state: ClusterState, identity: str, name: str) -> None:
-    """Raise DatabaseDoesNotExist if a subscription worker names another cluster or database. "" names none."""
+    """Raise DatabaseDoesNotExist if a subscription worker names another cluster or database. "" names none.
+
+    The worker's connection has let this node catch up with its cluster before the first call.
+    """
     if not identity:
         return
     require_cluster(state, identity.encode(), name)
     if is_other_database(state, identity.encode(), name):
         raise replaced_error(name)
-
-
-def replaced_error(name: str) -> DatabaseDoesNotExist:
-    """Return the refusal of a request whose database has given its name to another one."""
-    reason = "the one that was opened has been deleted, and another one has its name. Open the database again."
-    return DatabaseDoesNotExist(plain_name(name), reason)

@@ -43,6 +43,7 @@ from pynori_core.encoding import strict_json
 from pynori_core.http import RequestBase
 
 from pynori.cluster.commands.requests import check_id
+from pynori.cluster.consensus.bound_requests import replaced_error, run_bound
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.cluster.model.strong import is_strong
@@ -72,6 +73,7 @@ from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
+from pynori.protocol.fields import split_identity
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -198,9 +200,12 @@ class Route:
             binding.require_cluster(request.listener.server.state, request.fields[CLUSTER], name)
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
-        if request.listener.is_held():
-            return self._call_held(request)
-        return self._dispatch(request)
+        reply = self._call_held(request) if request.listener.is_held() else self._dispatch(request)
+        if type(reply) is CoroutineType and request.database_name and CLUSTER in request.fields:
+            _, database_id = split_identity(request.fields[CLUSTER])
+            if database_id:
+                return run_bound(request.database_name, database_id, reply)
+        return reply
 
     def _call_held(self, request: Request) -> Reply:
         """Serve a request on a node that its cluster has yet to confirm. Raises Unavailable."""
@@ -427,7 +432,7 @@ def _is_for_other_database(request: Request) -> bool:
 def _refuse_other_database(request: Request) -> None:
     """Raise DatabaseDoesNotExist if `_is_for_other_database`. A name may pass on whenever a request waits."""
     if _is_for_other_database(request):
-        raise binding.replaced_error(_bound_name(request))
+        raise replaced_error(_bound_name(request))
 
 
 def _is_client_ahead(request: Request) -> bool:
@@ -641,7 +646,7 @@ class Request(RequestBase):
         server = self.listener.server
         opened = server.databases.find(self.database_name)
         if (identity := self.fields.get(CLUSTER)) is not None and binding.is_other_id(identity, opened.values_id):
-            raise binding.replaced_error(self.database_name)  # The handler has waited since `Route.call`.
+            raise replaced_error(self.database_name)  # The handler has waited since `Route.call`.
         if self.route.operation:  # requests such as statistics do not mark the database as active for the scheduler
             server.turns.note(opened.database.id)
         return opened
