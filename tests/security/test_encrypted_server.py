@@ -352,6 +352,7 @@ def test_kept_files_are_taken_over_with_their_key(certificates: Certificates, se
             await create(a, factor=2, Topology={"Members": ["A", "B"]})
             await ok(a, "DELETE", "/admin/databases", {"DatabaseNames": ["Vault"]})
             await refused(c, "are encrypted", "PUT", creation, {})
+            await refused(c, "are encrypted", "PUT", creation, {"Settings": {"Replication.Consistency": "Eventual"}})
             await ok(c, "PUT", creation, {"Encrypted": True})
             await until(lambda: all(map(has_note, (a, b, c))))
         assert files_with(data) == [] and files_with(data, *SECRETS) == []

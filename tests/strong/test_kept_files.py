@@ -236,3 +236,22 @@ def test_opening_advises_a_take_over_only_if_that_is_possible(cluster):
     with pytest.raises(OperationFailed, match="outdated files on node C") as refusal:
         pynori.open(f"{first.url}/Unadvised")
     assert "database create" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("kind", ["Merged", "Shards"])
+def test_a_database_that_could_not_open_encrypted_files_is_not_created(cluster, kind):
+    first, second, _ = cluster.nodes
+    if kind == "Merged":
+        record = {"members": "AB", "Settings": {"Replication.Consistency": "Eventual"}}
+    else:
+        record = {"Sharding": {"Shards": {"0": {"Members": ["B"]}}}}
+    create(first, kind, **record)
+    wait_until(lambda: write(second, kind).status == 201)
+    delete(second, kind, keeps_files=True)
+    seals = second.directory / "Databases" / (kind if kind == "Merged" else f"{kind}$0") / "seals.pynori"
+    seals.touch()  # This file marks a folder as encrypted.
+    with pytest.raises(Refused, match="on node B are encrypted"):
+        create(first, kind, **record)
+    seals.unlink()
+    assert "B" in create(first, kind, **record)["KeptFilesOn"]
+    wait_until(lambda: read(second, kind, "things/1").status == 200)

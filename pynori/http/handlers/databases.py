@@ -49,7 +49,7 @@ from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 from pynori.server.sharding.changes import with_default_shards
 from pynori.server.sharding.status import shown_record, summary
-from pynori.server.sharding.take_over import Creation
+from pynori.server.creation import Creation
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")

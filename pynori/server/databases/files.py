@@ -54,7 +54,7 @@ _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance 
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
 _REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
 
-type KeptStanding = tuple[str, int, int, bool]  # a folder's change vector, epoch, position, and whether it is encrypted
+type KeptStanding = tuple[str, int, int]  # a folder's change vector, epoch and position
 
 
 class DatabaseFiles:
@@ -356,13 +356,13 @@ class DatabaseFiles:
         return vector, is_recovering or assess_files(evidence, last_etag) is FileAge.OLD
 
     async def read_kept(self, name: str) -> KeptStanding | None:
-        """Return what a kept folder has, or None if it cannot be read."""
+        """Return what a kept folder has, or None if it is gone or cannot be read."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
-            return "", 0, 0, False
+            return None
 
         def read(database: Database) -> KeptStanding:
             epoch, position = database.position(EPOCH_POSITION), database.position(STRONG_POSITION)
-            return database.change_vector, epoch, position, database.options.key is not None
+            return database.change_vector, epoch, position
 
         return await self._read_closed(name, path, read)
 

@@ -14,11 +14,15 @@ from typing import Any, Final
 from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state import ClusterState
-from pynori.errors import OperationFailed, Unavailable
+from pynori.errors import AlreadyExists, OperationFailed, Unavailable
+from pynori.security.key_ring import is_encrypted
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.files import KeptStanding
 from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "has folder"
+STANDING_CALL: Final = "kept standing"
+ENCRYPTION_CALL: Final = "kept encryption"
 ADDITION_CALL: Final = "check addition"
 ADDITION_S_MAX: Final = 2.0  # A node that hangs delays the command that gives it an instance for this long.
 RESPONSE_S_MAX: Final = 0.5  # A node that hangs delays the creation of an unsharded database for this long.
@@ -28,6 +32,20 @@ def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> b
     """Handle another node's call: return whether this node has a folder that a new database would take over."""
     files = databases.files
     return files.exist(name) and not files.is_left_over(name) and state.files.deleted_here(name) is None
+
+
+async def serve_standing(databases: Databases, state: ClusterState, name: str, *_: object) -> KeptStanding | None:
+    """Handle another node's call for `DatabaseFiles.read_kept`."""
+    async with databases.turn(name):
+        if state.records.has(name):
+            raise AlreadyExists(f"Database '{name}' already exists!")
+        return await databases.files.read_kept(name)
+
+
+def serve_encryption(databases: Databases, name: str, *_: object) -> bool | None:
+    """Handle another node's call: return whether the folder of a name is encrypted, or None if there is none."""
+    path = databases.files.path(name)
+    return is_encrypted(path) if path is not None and databases.files.exist(name) else None
 
 
 async def serve_addition(databases: Databases, name: str, *_: object) -> None:

@@ -44,7 +44,6 @@ from pynori.server.sharding import (
     metrics,
     room,
     subscription_deliveries,
-    take_over,
 )
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
@@ -81,7 +80,8 @@ class ShardingService(Service):
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.calls.register_for_node(kept_folders.ADDITION_CALL, partial(kept_folders.serve_addition, databases))
-        self.calls.register_for_node(take_over.CALL, partial(take_over.serve, databases, state))
+        self.calls.register_for_node(kept_folders.STANDING_CALL, partial(kept_folders.serve_standing, databases, state))
+        self.calls.register_for_node(kept_folders.ENCRYPTION_CALL, partial(kept_folders.serve_encryption, databases))
         self.calls.register_for_node(room.CALL, partial(room.serve_room, databases))
         self.calls.register_for_node(room.SIZE_CALL, partial(room.serve_size, databases))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer, self._find_member)

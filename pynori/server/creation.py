@@ -1,9 +1,11 @@
 """Creates a database for a client, and decides which kept files of an earlier one it takes over.
 
-Shards take over the folders that their deletion has recorded as complete (`kept_folders.py`). Without shards, any kept
-folder may have lagged. Merging them takes a time in which the copies do not agree on their writes, so only a
-multi-master database does that. Any other one starts with one copy, on the folder that has all the writes of the
-others, and then grows as usual. If no folder is known to have them, the creation is refused.
+Shards take over the folders that their deletion has recorded as complete (`sharding/kept_folders.py`). Without shards,
+any kept folder may have lagged.
+
+Merging several folders takes a time in which the copies do not agree on their writes, so only a multi-master database
+does that. Any other one starts with one copy, on the folder that has all the writes of the others, and then grows as
+usual. If no folder is known to have them, the creation is refused.
 """
 
 from __future__ import annotations
@@ -12,28 +14,24 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from pynori.cluster.model import change_vectors, database_topology, strong, topology
+from pynori.cluster.model import change_vectors, database_topology, sharding, strong, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.errors import AlreadyExists, OperationFailed
 from pynori.runtime.reporting.commands import format_command
 from pynori.server.databases.databases import CreatedDatabase, Databases
-from pynori.server.databases.files import KeptStanding
 from pynori.server.sharding.changes import ShardChanges, asks_for_shards, with_shards
-from pynori.server.sharding.kept_folders import find_holders, kept_shards, refuse_unsharded_folder
+from pynori.server.sharding.kept_folders import (
+    ENCRYPTION_CALL,
+    STANDING_CALL,
+    find_holders,
+    kept_shards,
+    refuse_unsharded_folder,
+)
 from pynori.sharding.shards import Instance, Network, together
 
-CALL: Final = "kept standing"
 _MOVE_AWAY: Final = "out of the folder Databases"
-
-
-async def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> KeptStanding | None:
-    """Handle another node's call for `DatabaseFiles.read_kept`."""
-    async with databases.turn(name):
-        if state.records.has(name):
-            raise AlreadyExists(f"Database '{name}' already exists!")
-        return await databases.files.read_kept(name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +56,10 @@ class Creation:
         if is_new and (shards := await kept_shards(self.state, self.network, name)):
             if must_be_empty and not await self._exists_by_now(name):
                 raise _not_empty_error(name, "the folders of its shards")
+            folders = [
+                (tag, sharding.group_name(name, shard["Number"])) for shard in shards for tag in shard["Members"]
+            ]
+            await _check_encryption(self.network, record, folders)
             created = await self.shard_changes.create(with_shards(record, shards), 1, has_kept_files=True)
             return created, {tag for shard in shards for tag in shard["Members"]}
         if not asks_for_shards(record):
@@ -97,6 +99,8 @@ class Creation:
         if must_be_empty and keepers:  # This comes after the other refusals, so that its advice can be followed.
             raise _not_empty_error(name, f"its files on node {', '.join(sorted(keepers))}")
         if merges:
+            merged = [(tag, name) for tag in holders if _meets(record, copy_count, {tag})]
+            await _check_encryption(self.network, record, merged)
             created = await databases.create_prepared(record, copies, holders)
             return created, keepers.intersection(created.topology.instances)
         if source is None:
@@ -143,6 +147,19 @@ def _refuse_outdated(state: ClusterState, record: Record, copy_count: int) -> No
         )
 
 
+async def _check_encryption(network: Network, record: Record, folders: Sequence[tuple[str, str]]) -> None:
+    """Raise OperationFailed if a new database could not open one of the folders, each given by its node and name."""
+    responses = await together(network.send(Instance(tag, name, ""), ENCRYPTION_CALL, ()) for tag, name in folders)
+    for (tag, name), is_encrypted in zip(folders, responses, strict=True):
+        if is_encrypted is None:
+            raise OperationFailed(f"the kept files of '{name}' on node {tag} have just been removed. Try again.")
+        if is_encrypted != bool(record.get("Encrypted")):
+            raise OperationFailed(
+                f"the kept files of '{name}' on node {tag} are {'' if is_encrypted else 'not '}encrypted. Create the "
+                f"database {'with' if is_encrypted else 'without'} encryption, or move them {_MOVE_AWAY}."
+            )
+
+
 async def _choose_source(
     state: ClusterState, network: Network, record: Record, copy_count: int, holders: Sequence[str]
 ) -> str | None:
@@ -171,6 +188,7 @@ async def _choose_source(
             "consistency eventual, and then convert it."
         )
     complete = sorted(keepers)
+    await _check_encryption(network, record, [(tag, name) for tag in complete])
     # A single folder is read too, unless the creation itself opens it, and so fails if that cannot be done.
     if keepers != {state.node_tag} or copy_count > 1:
         complete = await _find_complete(network, record, complete, epoch)
@@ -187,7 +205,7 @@ async def _choose_source(
 async def _find_complete(network: Network, record: Record, holders: list[str], last_epoch: int | None) -> list[str]:
     """Return the nodes whose folder has the writes of all others. Raises OperationFailed if there is none."""
     name = record["DatabaseName"]
-    responses = await together(network.send(Instance(tag, name, ""), CALL, ()) for tag in holders)
+    responses = await together(network.send(Instance(tag, name, ""), STANDING_CALL, ()) for tag in holders)
     vectors, positions = {}, {}
     for tag, response in zip(holders, responses, strict=True):
         if response is None:
@@ -195,12 +213,7 @@ async def _find_complete(network: Network, record: Record, holders: list[str], l
                 f"node {tag} cannot read the kept files of '{name}', and its log says why. If they are encrypted, "
                 f"give that node their key. If they are damaged, move them {_MOVE_AWAY}."
             )
-        vector, epoch, position, is_encrypted = response
-        if is_encrypted != bool(record.get("Encrypted")):
-            raise OperationFailed(
-                f"the kept files of '{name}' on node {tag} are {'' if is_encrypted else 'not '}encrypted. Create the "
-                f"database {'with' if is_encrypted else 'without'} encryption, or move them {_MOVE_AWAY}."
-            )
+        vector, epoch, position = response
         vectors[tag] = change_vectors.read(vector)
         if epoch == last_epoch:
             positions[tag] = position
