@@ -50,3 +50,12 @@ def test_the_rollback_of_a_creation_deletes_no_other_database(group, is_deleted)
     rollback = {"name": "db", "nodes": None, "hard": True, "spared": [], "keeps_permissions": True, "group": group}
     assert apply(state, COMMANDS["database.delete", 2], rollback, FIRST_INDEX + 1) is is_deleted
     assert (state["records", "db"] is None) is is_deleted
+
+
+@pytest.mark.parametrize(("group", "deleted"), [("AAAAAAAAAAAAAAAAAAAAAQ", ["db$0"]), ("earlier", [])])
+def test_the_rollback_of_shards_deletes_no_other_database(group, deleted):
+    state = {}
+    apply(state, COMMANDS["sharding.create", 1], GOLDEN["sharding.create"], FIRST_INDEX)
+    rollback = {"name": "db", "hard": True, "spared": [], "keeps_permissions": True, "group": group}
+    assert apply(state, COMMANDS["sharding.delete", 1], rollback, FIRST_INDEX + 1) == deleted
+    assert (state["records", "db$0"] is None) is bool(deleted)

@@ -215,13 +215,14 @@ def delete(view: View, fields: Fields, index: int, outdates_kept_files: bool = T
     if not nodes:
         return False
     held_names.hold(view, record, nodes, index)
+    is_rollback = bool(fields.get("keeps_permissions"))  # Stored entries have the field under this name.
     if len(nodes) == len(all_nodes):
-        if outdates_kept_files and not fields.get("keeps_permissions"):
+        if outdates_kept_files and not is_rollback:
             kept_files.outdate(view, sharding.plain_name(record["DatabaseName"]))
             if fields.get("notes_kept_files") and not fields["hard"] and not sharding.is_numbered(record):
                 unmade = instance_files.unmade(view.get("creating", to_lower(fields["name"])))
                 kept_files.note_copies(view, record, [tag for tag in nodes if tag not in unmade])
-        forget_database(view, record, fields.get("keeps_permissions", False))
+        forget_database(view, record, keeps_permissions=is_rollback)
     else:
         changed = Topology.of_record(record)
         for tag in nodes:

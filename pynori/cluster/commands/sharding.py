@@ -24,7 +24,7 @@ from pynori.cluster.commands import backups, databases, inheritance, instance_fi
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, strong
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.records import Record, group_id, instances, values_id
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
@@ -45,10 +45,12 @@ def create(view: View, fields: Fields, index: int) -> None:
 def delete(view: View, fields: Fields, index: int) -> list[str]:
     """Delete all groups of a sharded database, and return their names.
 
-    fields: as of `databases.delete`. To keep the files, also: fence, a raft index; complete, by the
-    name of each shard, the nodes that have all commits up to the end of its batches.
+    fields: as of `databases.delete`, where `group` is the id of the sharded database. To keep the files, also: fence, a
+    raft index; complete, by the name of each shard, the nodes that have all commits up to the end of its batches.
     """
     groups = view.groups(fields["name"])
+    if groups and fields.get("group") not in (None, values_id(groups[0])):
+        return []
     names = [record["DatabaseName"] for record in groups]
     shard_map = ShardMap(groups) if groups and not fields["hard"] else None  # of the files that are kept
     if shard_map is not None:
@@ -58,7 +60,7 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     is_being_divided = not all(map(sharding.is_numbered, groups))
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
-        deletion = {**fields, "name": name, "nodes": None, "hard": is_hard}
+        deletion = {**fields, "name": name, "nodes": None, "hard": is_hard, "group": None}
         # During a division, the note of kept files is that of the unsharded copy.
         databases.delete(view, deletion, index, not (is_being_divided and sharding.is_numbered(record)))
     if shard_map is not None:

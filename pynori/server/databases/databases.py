@@ -567,7 +567,7 @@ class Databases(OpenDatabases):
             if to_lower(shard_map.name) not in self._restores and self._is_abandoned(shard_map.record_name):
                 with contextlib.suppress(PynoriError):
                     await self._state.sharded.propose(
-                        "delete", name=shard_map.name, hard=True, spared=[], keeps_permissions=True
+                        "delete", name=shard_map.name, hard=True, spared=[], keeps_permissions=True, group=shard_map.id
                     )
         for key in self._state.files.noted_here():  # a reserved database counts as not made yet
             if key in self._restores or sharding.SEPARATOR in key or not self._is_abandoned(key):

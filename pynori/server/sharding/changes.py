@@ -106,10 +106,10 @@ class ShardChanges:
         groups = [{**group, "KeptOn": group["Members"]} for group in groups] if has_kept_files else _with_logs(groups)
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index = await self._state.sharded.create(record=full_record, groups=numbered)
-        await self._wait_until_served(name, has_kept_files)
+        await self._wait_until_served(name, records.group_id(full_record), has_kept_files)
         return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 
-    async def _wait_until_served(self, name: str, has_kept_files: bool) -> None:
+    async def _wait_until_served(self, name: str, database_id: str, has_kept_files: bool) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
         shards = self._state.sharded.find(name).shards
         for shard in shards:
@@ -119,7 +119,7 @@ class ShardChanges:
                 # The next attempt may take over only the folders that this one has chosen.
                 kept = {each.name: list(each.members) if has_kept_files else [] for each in shards}
                 await self._state.sharded.propose(
-                    "delete", name=name, hard=False, spared=[], keeps_permissions=True, complete=kept
+                    "delete", name=name, hard=False, spared=[], keeps_permissions=True, group=database_id, complete=kept
                 )
                 raise DatabaseLoadFailure(f"{shard.title} cannot be opened: {failure}")
         if not self._state.sharded.find(name).is_disabled:
