@@ -7,7 +7,7 @@ import pytest
 
 from pynori.errors import DatabaseDoesNotExist
 from tests.cluster.cluster_of_nodes import run
-from tests.cluster.test_kept_files import api_of
+from tests.cluster.test_unfilled_instances import api_of
 
 GOLDEN = json.loads((Path(__file__).parents[1] / "compat" / "cluster_state" / "bound-command.json").read_text())
 INDEX = {"Name": "ByN", "Maps": ["from thing in docs.Things select new { thing.n }"]}
@@ -39,7 +39,7 @@ def test_a_change_is_refused_if_the_name_passes_on_before_it_is_applied(tmp_path
 
         await a.state.driver.read_barrier()
         monkeypatch.setattr(a.state.driver, "propose", replace_first)
-        response = await api_of(a).send(method, f"/databases/db/{path}", body, {"Pynori-Cluster": identity})
+        response = await api_of(a).call(method, f"/databases/db/{path}", body, pynori_cluster=identity)
         assert b"another one has its name" in response.body
         assert [a.state.records.shared("db")["Etag"]] == created_at
         assert not any(a.state.tables[table] for table in ("subscriptions", "identities", "compare_exchange_counts"))

@@ -75,7 +75,7 @@ class InstanceFiles:
         return {tag for tag, index in deletions.items() if index < latest}
 
     def kept_covered(self, name: str) -> str | None:
-        """Return the change vector beyond which the kept files on this node have unsent writes, if they may have any."""
+        """Return the change vector beyond which the kept files on this node have unsent writes, or None."""
         vectors: dict[str, str] = self._replica.tables["cluster"].get(kept_files.COVERED_PREFIX + name, {})
         return vectors.get(self._replica.node_tag)
 

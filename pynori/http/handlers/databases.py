@@ -38,6 +38,7 @@ from pynori.runtime.time.clock import wire_time
 from pynori.server import health
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.base.conditions import ONLINE, Condition
+from pynori.server.creation import Creation
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,
     checked_settings,
@@ -49,7 +50,6 @@ from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 from pynori.server.sharding.changes import with_default_shards
 from pynori.server.sharding.status import shown_record, summary
-from pynori.server.creation import Creation
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")

@@ -227,7 +227,7 @@ class DatabaseFiles:
         return is_owner(path, group) or read_mark(path).group == group
 
     async def find_unsent_writes(self, name: str) -> bool | None:
-        """Return whether the folder of a removed instance has writes that the members lack, or None if that is unknown."""
+        """Return whether the folder of a removed instance has writes that the members lack, or None if in doubt."""
         if not self._is_own(name):
             return False
         if self.has_unsent_writes(name):
