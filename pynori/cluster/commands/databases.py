@@ -65,21 +65,24 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
     One that may take over kept files gets no sequence. It is converted, with their documents. Raises OperationFailed if
     it has several instances then, since its proposer has not known of those files.
     """
-    if create_strong_if_empty(view, fields, index):
-        return
     name = fields["record"]["DatabaseName"]
-    if len(instances(view.record(name))) > 1:
+    holders = possible_holders(view, fields)
+    create(view, fields, index)
+    if not begin_sequence_if_empty(view, name, holders, index) and len(instances(view.record(name))) > 1:
         raise OperationFailed(
             f"a deleted database '{name}' has kept files, which a strong one with several copies cannot merge. "
             "Try again."
         )
 
 
-def create_strong_if_empty(view: View, fields: Fields, index: int) -> bool:
-    """Create a database, give it a sequence if none of its nodes may have kept files, and return whether none has."""
-    name = fields["record"]["DatabaseName"]
-    holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
-    create(view, fields, index)
+def possible_holders(view: View, fields: Fields) -> set[str]:
+    """Return the nodes that may have kept files for the database that a command is about to create."""
+    noted = view.get("cluster", kept_files.PREFIX + fields["record"]["DatabaseName"]) or ()
+    return {*fields.get("holders", ()), *noted}
+
+
+def begin_sequence_if_empty(view: View, name: str, holders: set[str], index: int) -> bool:
+    """Give a new database a sequence if none of its nodes is among the `holders`, and return whether none is."""
     record = view.record(name)
     if not holders.isdisjoint(instances(record)):
         return False

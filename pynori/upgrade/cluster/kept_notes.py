@@ -19,7 +19,9 @@ from pynori.letters import to_lower
 
 def create_strong(view: View, fields: Fields, index: int) -> None:
     """Create a strong database. Its instances merged any kept files first, and were then converted."""
-    databases.create_strong_if_empty(view, fields, index)
+    holders = databases.possible_holders(view, fields)
+    databases.create(view, fields, index)
+    databases.begin_sequence_if_empty(view, fields["record"]["DatabaseName"], holders, index)
 
 
 def apply_without_outdating(command: Command, view: View, fields: Fields, index: int) -> Any:
