@@ -203,13 +203,18 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 # ---------------------------------------------------------------- delete
 
 
-def delete(view: View, fields: Fields, index: int, outdates_kept_files: bool = True) -> bool:
+def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
     notes_kept_files, keeps_permissions and group, which may be missing. `keeps_permissions` marks the rollback of a
     creation, which has written nothing and so outdates no kept files. With `group`, no other database is deleted.
     """
+    return delete_instances(view, fields, index, outdates_kept_files=True)
+
+
+def delete_instances(view: View, fields: Fields, index: int, *, outdates_kept_files: bool) -> bool:
+    """Apply `delete`. Without `outdates_kept_files`, it leaves the notes of earlier kept files as they are."""
     record = view.get("records", to_lower(fields["name"]))
     if record is None or fields.get("group") not in (None, group_id(record)):
         return False

@@ -62,7 +62,8 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
         deletion = {**fields, "name": name, "nodes": None, "hard": is_hard, "group": None}
         # During a division, the note of kept files is that of the unsharded copy.
-        databases.delete(view, deletion, index, not (is_being_divided and sharding.is_numbered(record)))
+        is_target = is_being_divided and sharding.is_numbered(record)
+        databases.delete_instances(view, deletion, index, outdates_kept_files=not is_target)
     if shard_map is not None:
         _note_kept(view, shard_map.settings, shard_map.shards, fields.get("complete"))
     return names
