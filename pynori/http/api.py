@@ -111,6 +111,13 @@ A name can pass to another database too. With `identity=true`, the same route re
 A database keeps its id through failovers, added and moved copies, conversions and changes of its shards. Every creation
 draws a new id, also a restore and one that takes over kept files.
 
+A node that is asked for the identity without that header first catches up with its cluster. If it cannot within 2
+seconds, or within a lower `confirmWithinMs`, it responds with what it knows and `"IsUnconfirmed": true`.
+`pynori.open` then prefers the response of another node.
+
+A change of indexes, subscriptions, compare-exchange values, identities or configuration is compared with the id again
+when the cluster applies it, so it does not reach a later database through a node that lags either.
+
 ## The protocol number
 
 Each response has the header `Pynori-Protocol`, with the server's protocol number and its release. `GET /build/version`
