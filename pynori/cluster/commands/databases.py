@@ -65,21 +65,24 @@ def create_strong(view: View, fields: Fields, index: int) -> None:
     One that may take over kept files gets no sequence. It is converted, with their documents. Raises OperationFailed if
     it has several instances then, since its proposer has not known of those files.
     """
-    if create_strong_if_empty(view, fields, index):
-        return
     name = fields["record"]["DatabaseName"]
-    if len(instances(view.record(name))) > 1:
+    holders = possible_holders(view, fields)
+    create(view, fields, index)
+    if not begin_sequence_if_empty(view, name, holders, index) and len(instances(view.record(name))) > 1:
         raise OperationFailed(
             f"a deleted database '{name}' has kept files, which a strong one with several copies cannot merge. "
             "Try again."
         )
 
 
-def create_strong_if_empty(view: View, fields: Fields, index: int) -> bool:
-    """Create a database, give it a sequence if none of its nodes may have kept files, and return whether none has."""
-    name = fields["record"]["DatabaseName"]
-    holders = {*fields.get("holders", ()), *(view.get("cluster", kept_files.PREFIX + name) or ())}
-    create(view, fields, index)
+def possible_holders(view: View, fields: Fields) -> set[str]:
+    """Return the nodes that may have kept files for the database that a command is about to create."""
+    noted = view.get("cluster", kept_files.PREFIX + fields["record"]["DatabaseName"]) or ()
+    return {*fields.get("holders", ()), *noted}
+
+
+def begin_sequence_if_empty(view: View, name: str, holders: set[str], index: int) -> bool:
+    """Give a new database a sequence if none of its nodes is among the `holders`, and return whether none is."""
     record = view.record(name)
     if not holders.isdisjoint(instances(record)):
         return False
@@ -200,13 +203,18 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 # ---------------------------------------------------------------- delete
 
 
-def delete(view: View, fields: Fields, index: int, outdates_kept_files: bool = True) -> bool:
+def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
     fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
     notes_kept_files, keeps_permissions and group, which may be missing. `keeps_permissions` marks the rollback of a
     creation, which has written nothing and so outdates no kept files. With `group`, no other database is deleted.
     """
+    return delete_instances(view, fields, index, outdates_kept_files=True)
+
+
+def delete_instances(view: View, fields: Fields, index: int, *, outdates_kept_files: bool) -> bool:
+    """Apply `delete`. Without `outdates_kept_files`, it leaves the notes of earlier kept files as they are."""
     record = view.get("records", to_lower(fields["name"]))
     if record is None or fields.get("group") not in (None, group_id(record)):
         return False
@@ -215,13 +223,14 @@ def delete(view: View, fields: Fields, index: int, outdates_kept_files: bool = T
     if not nodes:
         return False
     held_names.hold(view, record, nodes, index)
+    is_rollback = bool(fields.get("keeps_permissions"))  # Stored entries have the field under this name.
     if len(nodes) == len(all_nodes):
-        if outdates_kept_files and not fields.get("keeps_permissions"):
+        if outdates_kept_files and not is_rollback:
             kept_files.outdate(view, sharding.plain_name(record["DatabaseName"]))
             if fields.get("notes_kept_files") and not fields["hard"] and not sharding.is_numbered(record):
                 unmade = instance_files.unmade(view.get("creating", to_lower(fields["name"])))
                 kept_files.note_copies(view, record, [tag for tag in nodes if tag not in unmade])
-        forget_database(view, record, fields.get("keeps_permissions", False))
+        forget_database(view, record, keeps_permissions=is_rollback)
     else:
         changed = Topology.of_record(record)
         for tag in nodes:
