@@ -78,7 +78,7 @@ class FolderWorkers(Part):
         async def find(database: str) -> Subscriptions:
             return self.subscriptions
 
-        connection = WorkerConnection(lambda database: lambda entry: None, find)
+        connection = WorkerConnection(lambda database: lambda entry: None, find, lambda identity, name: None)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, connected)
         self._connections.add(connection)
         connection.on_lost = partial(self._connections.discard, connection)

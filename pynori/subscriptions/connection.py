@@ -120,7 +120,7 @@ class WorkerConnection(asyncio.Protocol):
         self,
         admit: Callable[[str], Callable[[Entry], None]],
         find: Callable[[str], Awaitable[Served]],
-        require_identity: Callable[[str, str], None] = lambda identity, name: None,
+        require_identity: Callable[[str, str], None],
     ) -> None:
         self.on_lost: Callable[[], None] = lambda: None
         self._admit_client, self._find = admit, find
