@@ -137,6 +137,7 @@ async def _serve(loaded: Loaded) -> None:
             listener = await _listen(server, address, may_move)
         listeners = contextlib.ExitStack()
         try:
+            server.note_listening(str(listener.address))  # Nothing may be awaited before this.
             if settings.proxy_url is not None:
                 proxy_address = Address.parse(settings.proxy_url)
                 with _named("Security.Proxy.Url", proxy_address, "--proxy-url"):

@@ -413,11 +413,17 @@ class Server:
     def server_id(self) -> str:
         return self.state.server_id
 
+    def note_listening(self, url: str) -> None:
+        """Close this server if a cluster counts its address as a member's. Call it before the first request is read."""
+        self.claim.note_address(self.settings.public_url or url)
+        self.claim.note_address(url)
+
     def announce(self, url: str, tcp_url: str) -> None:
         """Take the addresses of the listeners, tell them to the cluster, and write `run.json`."""
         self.url = self.settings.public_url or url
         self.tcp_url = tcp_url
         self.state.announced(self.url)
+        self.note_listening(url)
         self.claim.note_membership()
         self.nodes.announced()
         self.sharding.announced()

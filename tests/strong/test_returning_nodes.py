@@ -9,8 +9,6 @@ from unittest import mock
 import pytest
 
 from pynori.cluster.recovery import folder_marks
-from pynori.cluster.recovery.claims import member_mark
-from tests.ports import free_port
 from tests.servers import RestartableServer, stop_all
 from tests.sharding.databases import Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import health_of, run_command
@@ -395,14 +393,6 @@ def test_a_claimed_node_stops_serving_what_it_has_created_meanwhile(own_cluster)
     assert Endpoint(node.url).send("GET", "/databases/Shop/docs", id="things/1").status == 200
     for other in others:
         other.start()
-
-
-@pytest.mark.parametrize(("host", "is_known"), [("192.0.2.1", True), ("db1.example", True), ("127.0.0.1", False)])
-def test_the_machine_knows_a_member_by_its_address_alone_unless_that_is_loopback(tmp_path, host, is_known):
-    url = f"http://{host}:{free_port()}"
-    member_mark(url, tmp_path / "data").note(7)
-    assert member_mark(url, tmp_path / "data").read() == 7
-    assert (member_mark(url, tmp_path / "mistyped").read() == 7) == is_known
 
 
 def test_the_machine_remembers_an_emptied_member_until_an_operator_dismisses_that(tmp_path):

@@ -1,15 +1,19 @@
-"""Detects a node that has lost its whole data directory, by the calls of the cluster that it belonged to.
+"""Keeps a server without peers from serving at an address that a cluster counts as its member's.
 
-Such a node has no marks left, and starts as a new cluster of one. It would tell the clients of its former cluster that
-no key or document exists, and would grant their locks again. The evidence is that its former peers keep dialling
-its address as that of a member. That is a *claim*. A claimed node serves nothing (`doubt.py`), whatever it has stored
-meanwhile, and keeps its files.
+Such a server may be a member that has lost its data directory, or was given another. It would tell the clients of the
+cluster that no key or document exists, grant their locks again, and acknowledge writes that the cluster never gets.
+Evidence of such a cluster is a *claim*. A claimed node serves nothing (`doubt.py`), whatever it has stored meanwhile,
+and keeps its files.
 
-The peers may go down too, so their silence does not end a claim. It is stored in a file, until the node joins a
-cluster or an operator dismisses it.
+**Invariant:** a server without peers acknowledges nothing at an address before it has established that no member of
+which its machine knows is running and counts that address as a member's.
 
-Until the first peer dials, the machine stands in for them: a high-water mark says that a member has run at this
-address. The whole cluster may have been deleted on purpose, so this lets an operator add nodes.
+The machine's evidence is the marks of `member_marks.py`, which are read before the first request. They also show a
+member that has been emptied while its whole cluster is down. That cluster may have been deleted on purpose, so an
+operator may then add nodes.
+
+A node that the machine does not know, or that starts later, makes its claim by dialling. It may go down again, so its
+silence does not end the claim. That is stored in a file, until the node joins a cluster or an operator dismisses it.
 """
 
 from __future__ import annotations
@@ -20,16 +24,19 @@ import math
 from pathlib import Path
 
 from pynori import limits
-from pynori.cluster.model import keyvalue
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.recovery.doubt import Doubt
-from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.member_marks import MemberMark, MemberMarks, Sighting
 from pynori.errors import OperationFailed
+from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.net.address import Address, is_loopback
+from pynori.runtime.net.address import Address, is_loopback, is_wildcard
+from pynori.runtime.net.sockets import is_listened_at
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock
+from pynori.upgrade.cluster.member_slots import clear_member_slot, read_member_slot
 
 _FILE_NAME = "claimed"
 CLAIMED = "another cluster counts this node as a member, so it may have lost its data directory"
@@ -42,7 +49,10 @@ _MISSED_DIALS_MAX = 3  # A cluster that has let this many of its longest retry p
 
 
 class Claim:
-    """Whether another cluster claims this node. Call `load` before anything is served, and keep `run` running."""
+    """Whether another cluster claims this node.
+
+    Call `load` and `note_address` before anything is served, keep `run` running, and end with `close`.
+    """
 
     def __init__(self, node: LocalNode, doubt: Doubt, clock: Clock, directory: Path | None) -> None:
         """`directory` is the folder `Shards`, or None for a node in memory."""
@@ -56,8 +66,12 @@ class Claim:
         self._caller_url = ""  # of the last dial
         self._changed = asyncio.Event()
         self._storing = asyncio.Lock()
-        self._may_be_emptied = False  # It has started without data, and has yet to ask the machine.
+        self._marks = MemberMarks(directory)
+        self._own_mark: MemberMark | None = None  # the one that this server holds, while it has peers
+        self._urls: set[str] = set()  # at which this server is reached
+        self._may_be_emptied = False  # It has started without data.
         self._is_claimed_by_machine = False
+        self._is_closed = False
         self._did_hold = False
         doubt.claim_refusal = lambda: f"{CLAIMED}. {CLAIM_ADVICE}" if self.holds else ""
 
@@ -87,23 +101,93 @@ class Claim:
             self._was_dialled = True
             self._review()
 
+    def note_address(self, url: str) -> None:
+        """Find out whether the machine knows of a claim on an address. Call it before a request there is served."""
+        if url in self._urls:
+            return
+        self._urls.add(url)
+        if self._is_stranger:
+            self._is_claimed_by_machine |= self._is_marked(url)
+        if not self.holds:
+            self._retire_predecessors()
+        self._review()
+
+    @property
+    def _is_stranger(self) -> bool:
+        """Whether this server has no peers, and no reason for that. A removed node knows why it is alone."""
+        return self._node.driver.is_alone and not self._node.has_left
+
+    def _is_marked(self, url: str) -> bool:
+        """Return whether the marks show, or cannot rule out, that a cluster counts another server at an address."""
+        own_id = self._node.driver.node_id  # A re-formed node keeps it.
+        sightings = self._marks.read()
+        if _find_claimant(sightings, url, own_id):
+            return True
+        marked_ids = {sighting.mark.id for sighting in sightings}
+        for mark in _former_members(sightings, url):
+            if mark.id == own_id:
+                continue
+            if self._succeeds(mark) and (self._may_be_emptied or not _is_on_loopback(mark.url)):
+                return True
+            if any(_may_run_unseen(peer_url, mark) for peer, peer_url in mark.peers.items() if peer not in marked_ids):
+                return True
+        if self._may_be_emptied and self._directory is not None:
+            return read_member_slot(url, self._directory) not in (0, own_id)
+        return False
+
+    def _succeeds(self, mark: MemberMark) -> bool:
+        """Return whether this server stands in the place of a member that has stored its files at the same address.
+
+        One server after another uses a loopback address, in tests and tutorials. There the folder must be the same too.
+        """
+        return bool(mark.folder) and (mark.folder == self._marks.own_folder or not _is_on_loopback(mark.url))
+
+    def _retire_predecessors(self) -> None:
+        """Make the machine forget the members in whose place this server rightly stands."""
+        sightings = self._marks.read()
+        for url in self._urls:
+            for mark in _former_members(sightings, url):
+                if self._succeeds(mark):
+                    self._marks.retire(mark)
+            if self._directory is not None:
+                clear_member_slot(url, self._directory)
+
     def note_membership(self) -> None:
-        """Compare this node with the machine's mark, and renew that. Call it whenever the nodes have changed."""
-        node = self._node
-        if not node.driver.is_alone:
+        """Renew this node's mark on the machine. Call it whenever the nodes have changed."""
+        if self._is_closed:
+            return
+        mark = self._describe_member()
+        former_mark = self._own_mark
+        if former_mark is not None and (mark is None or mark.id != former_mark.id):
+            self._marks.retire(former_mark)
+            self._marks.release()
+            self._own_mark = None
+        if mark is not None and mark != self._own_mark and self._marks.hold(mark):
+            is_new_member = self._own_mark is None
+            self._own_mark = mark
+            if is_new_member:
+                self._retire_predecessors()
+        if not self._node.driver.is_alone:
             self._was_dialled = False
             self._is_claimed_by_machine = False
-        if self._directory is not None and node.url:
-            mark = member_mark(node.url, self._directory)
-            if not node.driver.is_alone:
-                mark.note(node.driver.node_id)
-            elif former_mark := mark.read():
-                # A re-formed node keeps its raft id.
-                self._is_claimed_by_machine |= self._may_be_emptied and former_mark != node.driver.node_id
-                if not self.holds:
-                    mark.note(0)
-            self._may_be_emptied = False
         self._review()
+
+    def _describe_member(self) -> MemberMark | None:
+        """Return the mark that this node should have, or None if it is alone or has no address yet."""
+        node = self._node
+        driver = node.driver
+        if driver.is_alone:
+            return None
+        peers = {peer["id"]: peer["url"] for peer in topology.nodes(node.topology).values() if peer["url"]}
+        peers |= driver.transport.moved()
+        registered_url = peers.pop(driver.node_id, "")
+        url = node.url or registered_url
+        return MemberMark(driver.node_id, url, self._marks.own_folder, peers) if url else None
+
+    def close(self) -> None:
+        """Let the machine see that this node no longer runs."""
+        self._is_closed = True
+        self._marks.release()
 
     def _review(self) -> None:
         if self._was_dialled != self._is_stored:
@@ -121,26 +205,38 @@ class Claim:
 
     def refuse_other_nodes(self) -> None:
         """Refuse to add nodes to one that its peers have claimed, by raising OperationFailed."""
-        if self._was_dialled:
+        if self.holds and (self._was_dialled or self._find_running_claimant()):
             self.refuse_own_cluster()
+
+    def _find_running_claimant(self) -> str:
+        """Return the URL of a member that runs on this machine and counts an address of this server, or ""."""
+        sightings = self._marks.read()
+        claimants = (_find_claimant(sightings, url, self._node.driver.node_id) for url in self._urls)
+        return max(claimants, default="")
 
     async def dismiss(self) -> bool:
         """End the claim for an operator, and return whether there was one.
 
-        Raises OperationFailed, and changes nothing, while the other cluster keeps dialling.
+        Raises OperationFailed, and changes nothing, while the other cluster keeps dialling or runs on this machine.
         """
         if not self.holds:
             return False
         silence_s_min = _MISSED_DIALS_MAX * limits.PEER_RETRY_MS_MAX / 1_000
-        if self._clock.monotonic_ms() - self._dialled_ms < silence_s_min * 1_000:
+        is_dialled = self._clock.monotonic_ms() - self._dialled_ms < silence_s_min * 1_000
+        if claimant_url := self._caller_url if is_dialled else self._find_running_claimant():
             raise OperationFailed(
-                f"another cluster, with a node at {self._caller_url}, calls this node as its member. Start this one on "
+                f"another cluster, with a node at {claimant_url}, calls this node as its member. Start this one on "
                 "the member's data directory. To use it by itself, remove it from that cluster or stop that cluster's "
                 f"nodes, wait {silence_s_min:g} s, and try again."
             )
         self._was_dialled = False
         self._is_claimed_by_machine = False
-        self.note_membership()
+        sightings = self._marks.read()
+        for url in self._urls:
+            for mark in _former_members(sightings, url):
+                self._marks.retire(mark)
+        self._retire_predecessors()
+        self._review()
         await self._store()
         return True
 
@@ -159,12 +255,54 @@ class Claim:
                     await asyncio.to_thread(_store_claim, self._directory / _FILE_NAME, self._is_stored)
 
 
-def member_mark(url: str, folder: Path) -> HighWater:
-    """Return the mark in which this machine keeps the raft id of the member at an address, or 0.
+def _find_claimant(sightings: list[Sighting], url: str, own_id: int) -> str:
+    """Return the URL of a running member that counts another node than `own_id` at an address, or ""."""
+    for mark, is_running in sightings:
+        nodes = mark.peers | {mark.id: mark.url}
+        if is_running and any(node_id != own_id and _reaches(nodes[node_id], url) for node_id in nodes):
+            return mark.url
+    return ""
 
-    One server after another uses a loopback address, in tests and tutorials. There the folder must be the same too.
+
+def _former_members(sightings: list[Sighting], url: str) -> list[MemberMark]:
+    """Return the marks of the stopped members that have run at an address."""
+    return [mark for mark, is_running in sightings if not (is_running or mark.is_retired) and _reaches(mark.url, url)]
+
+
+def _may_run_unseen(peer_url: str, mark: MemberMark) -> bool:
+    """Return whether a peer that has no mark here may be running, and may call the address of the marked member.
+
+    It belongs to another user, container, machine or release. Only a process of this machine can call a loopback
+    address, and that one would be listening at its own port.
     """
-    return HighWater(folder, f"member at {url}", is_for_all_copies=not is_loopback(Address.parse(url).host))
+    peer = _parse(peer_url)
+    if peer is None or not _is_on_loopback(mark.url):
+        return True
+    return is_listened_at(peer.host if is_loopback(peer.host) else "0.0.0.0", peer.port)
+
+
+def _reaches(marked_url: str, own_url: str) -> bool:
+    """Return whether a call to an address in a mark arrives at the server with `own_url`, however that is spelt."""
+    marked = _parse(marked_url)
+    own = _parse(own_url)
+    if marked is None or own is None or marked.port != own.port:
+        return False
+    hosts = {to_lower(marked.host), to_lower(own.host)}
+    if len(hosts) == 1 or hosts in ({"localhost", "127.0.0.1"}, {"localhost", "::1"}):
+        return True
+    return is_wildcard(own.host) and is_loopback(marked.host)
+
+
+def _is_on_loopback(url: str) -> bool:
+    address = _parse(url)
+    return address is not None and is_loopback(address.host)
+
+
+def _parse(url: str) -> Address | None:
+    try:
+        return Address.parse(url)
+    except ValueError:
+        return None
 
 
 def _store_claim(path: Path, is_claimed: bool) -> None:

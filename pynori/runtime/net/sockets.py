@@ -154,6 +154,23 @@ def require_free(address: Address) -> None:
         raise _cannot_listen(address, error) from error
 
 
+def is_listened_at(host: str, port: int) -> bool:
+    """Return whether a process may be listening at an address of this machine. It is neither called nor disturbed."""
+    try:
+        for family, kind, protocol, _, target in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            # A socket that is only bound conflicts with a listener, but keeps no server from starting.
+            try:
+                with socket.socket(family, kind, protocol) as probe:
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    probe.bind(target)
+            except OSError as error:
+                if error.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
+                    raise
+    except OSError:
+        return True
+    return False
+
+
 def open_netlink(protocol: int) -> socket.socket | None:
     """Return a non-blocking socket to the Linux kernel, or None on other systems and where a sandbox forbids it."""
     if sys.platform == "linux":

@@ -54,6 +54,10 @@ class ClusterService(Service):
 
     async def open(self) -> None:
         self._state.listen_to_nodes(self._claim.note_membership)
+        self._claim.note_membership()
+
+    async def stop(self) -> None:
+        self._claim.close()
 
     async def run(self) -> None:
         await asyncio.gather(self._expire_values(), self._yield_lead(), self._claim.run())

@@ -30,6 +30,7 @@ from pynori_core.documents import Batch, DocumentStore, hold_clock
 from pynori_core.storage import MODES, Env, SimDisk
 from pynori_core.writer import DocumentWriter
 
+from pynori.cluster.recovery.member_marks import MemberMark, Sighting, name_folder
 from pynori.documents.database import Database
 from pynori.server.process.data_directory import DataDirectory
 from tests.robustness.simulation.loop import NodeLoop
@@ -65,6 +66,7 @@ class Storage:
         self.boots = 0  # how often the machine has rebooted
         self.files_number = 0  # in place of inodes: another one when the files were replaced by copies
         self.high_water: dict[tuple[int, Path, str], int] = {}  # by boot, folder and owner
+        self.member_marks: dict[int, dict[int, MemberMark]] = {}  # by boot and raft id
         self._copies = 0
         self.ticks: Callable[[], int] = lambda: 0  # the node's wall clock
         self.threads: Threads
@@ -463,6 +465,30 @@ class _HighWater:
         self._numbers[self._key] = number
 
 
+class _MemberMarks:
+    """Replaces MemberMarks with marks in memory. Each node has a machine of its own, so no other member runs there."""
+
+    def __init__(self, directory: Path) -> None:
+        storage = _place(str(directory))[0]
+        self.own_folder = name_folder(directory)
+        self._marks = storage.member_marks.setdefault(storage.boots, {})
+        self._held: MemberMark | None = None
+
+    def read(self) -> list[Sighting]:
+        return [Sighting(mark, mark is self._held) for mark in self._marks.values()]
+
+    def hold(self, mark: MemberMark) -> bool:
+        self._marks[mark.id] = mark
+        self._held = mark
+        return True
+
+    def release(self) -> None:
+        self._held = None
+
+    def retire(self, mark: MemberMark) -> None:
+        self._marks[mark.id] = MemberMark(mark.id, mark.url, mark.folder, is_retired=True)
+
+
 class _Environments:
     """In place of the engine's Env."""
 
@@ -542,7 +568,8 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.recovery.conversion_marks.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.only_voter.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.incarnations.HighWater", _HighWater),
-        mock.patch("pynori.cluster.recovery.claims.HighWater", _HighWater),
+        mock.patch("pynori.upgrade.cluster.member_slots.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.claims.MemberMarks", _MemberMarks),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.upgrade.documents.DocumentStore", _Stores),
