@@ -557,6 +557,16 @@ def _stirred(plain: property) -> property:
 
 
 @contextmanager
+def _simulated_member_marks() -> Iterator[None]:
+    """Keep the marks of members, in both versions, on the machines of the world's nodes."""
+    with (
+        mock.patch("pynori.upgrade.cluster.member_slots.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.claims.MemberMarks", _MemberMarks),
+    ):
+        yield
+
+
+@contextmanager
 def simulated_engine() -> Iterator[None]:
     """As long as this lasts, servers keep their environments on the disks of the world's nodes."""
     with (
@@ -568,8 +578,7 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.recovery.conversion_marks.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.only_voter.HighWater", _HighWater),
         mock.patch("pynori.cluster.recovery.incarnations.HighWater", _HighWater),
-        mock.patch("pynori.upgrade.cluster.member_slots.HighWater", _HighWater),
-        mock.patch("pynori.cluster.recovery.claims.MemberMarks", _MemberMarks),
+        _simulated_member_marks(),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.upgrade.documents.DocumentStore", _Stores),

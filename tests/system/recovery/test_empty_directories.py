@@ -120,6 +120,14 @@ def test_the_address_of_a_removed_node_is_free_while_its_cluster_runs(start: Sta
     assert create(start(url=removed.url), "Shop").status == 201
 
 
+def test_a_removed_node_that_still_runs_claims_no_address(start: Start) -> None:
+    first, removed = start_cluster(start, 2)
+    run_command("cluster", "remove", "B", "--yes", "--url", first.url)
+    wait_until(lambda: removed.ask("GET", "/cluster/topology")["CurrentState"] == "Passive")
+    first.kill()
+    assert create(start(url=first.url), "Shop").status == 201
+
+
 def test_a_peer_without_a_mark_counts_while_something_listens_at_its_port_and_is_not_called(start: Start) -> None:
     url = f"http://127.0.0.1:{free_port()}"
     with socket.create_server(("127.0.0.1", 0)) as listener:
