@@ -210,7 +210,6 @@ class Edited(NamedTuple):
     match_count: int = 0
     written: Written | None = None
     json: bytes = b""
-    stale_index: str = ""  # Nothing was done, because this index has not caught up in time.
 
 
 class Operations(Protocol):

@@ -25,7 +25,6 @@ from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.id_fields import ID_FIELDS
 from pynori.api.mapping.shapes import FieldShape
 from pynori.api.models import Model
-from pynori.api.results import stale_index_error
 from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, Edit, Plan, Tree
@@ -57,10 +56,7 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
         if not collection and not database.has_declared:  # Only the document tells whether it needs the missing rule.
             return None
     stop_if_cancelled(begins_write=True)
-    edited = database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
-    if edited is not None and edited.stale_index:
-        raise stale_index_error(edited.stale_index, database.options)
-    return edited
+    return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
 
 
 def delete(database: Connected, collection: str, ids: Sequence[str]) -> Edited | None:

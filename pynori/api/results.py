@@ -145,8 +145,8 @@ class Results[T]:
     def total(self) -> int:
         """The number of matches, ignoring `limit` and `offset`.
 
-        If no index can count a selection with over 1,000 candidates, the first access reads them. The asyncio
-        form does that in advance, unless the program has not used the total of such a query.
+        If over 1,000 candidates follow the page of a selection, they may be counted only at the first access. The
+        asyncio form does that in advance, unless the program has not used the total of such a query.
         """
         return self._count()
 

@@ -38,7 +38,7 @@ class Unique:
 
     Args:
         fields: The fields that are unique together. A nested one has a dotted name, such as `"login.email"`.
-        ignore_case: Compare strings case-insensitively, as ids are.
+        ignore_case: Compare strings case-insensitively.
     """
 
     def __init__(self, *fields: str, ignore_case: bool = False) -> None:

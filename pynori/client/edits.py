@@ -43,7 +43,7 @@ class ServerEdits:
             body = msgspec.json.encode(edit)
         except UnicodeError:
             return None
-        wait_ms = self._router.options.timeout_ms * (bool(edit.query) + bool(edit.doubts))
+        wait_ms = self._router.options.timeout_ms * bool(edit.find)
         try:
             response = writes.post(self._router, self._database, "/bulk_docs/edit", body, wait_ms, _read)
         except writes.NotStrong:
@@ -54,7 +54,7 @@ class ServerEdits:
         if response.is_declined:
             return None
         if len(response.document) <= len(b"null"):
-            return Edited(response.match_count, stale_index=response.stale_index)
+            return Edited(response.match_count)
         new = ReceivedDocument.of(response.document)
         written = ReceivedResult("PUT", new.id, new.change_vector, new.collection, new.last_modified, new.flags)
         return Edited(response.match_count, written, new.json)

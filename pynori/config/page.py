@@ -174,6 +174,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     ),
     "Indexes": (
         Limit("INDEXES_MAX", "indexes of one database", "Delete indexes, or merge some."),
+        Limit("VALUE_INDEXES_MAX", "automatic value indexes of one collection", "None: further selections scan."),
         Limit("INDEX_NAME_SIZE_BYTES_MAX", "the name of an index", "Use a shorter name."),
         Limit("INDEX_MAPS_MAX", "maps of one index", "Define several indexes."),
         Limit("INDEX_ATTACHMENT_SIZE_BYTES_MAX", "an attachment that a map reads", "Check its `Size` first."),

@@ -47,7 +47,6 @@ from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
 from pynori.documents.admission import WriteAdmission
-from pynori.documents.claim_windows import WINDOWS_SIZE_BYTES, Window
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
@@ -56,11 +55,13 @@ from pynori.documents.numbers import RESTORED_POSITION, unique_id_tag
 from pynori.documents.other_shards import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.output_routes import OutputRoutes
 from pynori.documents.precedence import PrecedenceQueue
+from pynori.documents.scan_counts import ScanCounts
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
 from pynori.documents.unique_rules import Suspension, UniqueRule, encode_rules
+from pynori.documents.value_indexes import ValueIndexes
 from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
@@ -70,7 +71,6 @@ from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.system.rand import Rand, SystemRand
 from pynori.runtime.system.resources import processors
-from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.clock import Clock, SystemClock, wire_ticks
@@ -154,7 +154,8 @@ class Database:
             self.mark_restored()
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
-        self.claim_windows: LruCache[bytes, Window] = LruCache(WINDOWS_SIZE_BYTES)
+        self.scan_counts = ScanCounts(clock)
+        self.value_indexes = ValueIndexes(self, options.read_only)
         self.unique_rules: tuple[UniqueRule, ...] = ()  # that the writer enforces
         self._compression_rule: bytes | None = None  # that the writer follows; None until it is needed
         self._compression_commit: asyncio.Future[Any] | None = None  # stores that rule
@@ -183,6 +184,7 @@ class Database:
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit, lambda: self.last_etag)
         self.tombstones.start()
+        self.value_indexes.start()
         self.contents = Contents(self)
 
     # ---- opening and closing
@@ -242,6 +244,7 @@ class Database:
         await self.cold_reads.close()
         await self.contents.stop()
         await self.tombstones.stop()
+        await self.value_indexes.stop()
         if self._owns_store:
             await _in_thread(self._writer.close)
         self._dispatcher.drain()

@@ -1,145 +1,103 @@
 """Finds the candidates of an edit (`edits.py`), and hands them to the writer. A server and a folder share these steps.
 
 Concurrent claims get the same first candidates. They do not race for them: the writer runs one claim after the other,
-and each takes the first that still matches. Most claims get their candidates without a query (`claim_windows.py`).
+and each takes the first that still matches (`ext/pynori_core/writer/claims.pyx`).
 """
 
 from __future__ import annotations
 
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from typing import Final, NoReturn
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.documents import Batch, CommandResult
+from pynori_core.documents import Batch, CommandResult, key_of
 from pynori_core.writer import edit_batch, refusal_name
 
-from pynori.documents.claim_windows import ClaimQueue, Window, WindowHost
+from pynori import limits
 from pynori.documents.edits import (
     CANDIDATES_MAX,
     PLAN_SIZE_BYTES_MAX,
-    CandidatesStale,
+    ClaimOutdated,
     Edit,
     EditDeclined,
     NothingMatched,
     Outcome,
-    WindowOutdated,
 )
-from pynori.errors import InvalidArgument, InvalidQuery
+from pynori.documents.finds import with_page
+from pynori.documents.value_indexes import begin_find, finish_find, parse_plan
+from pynori.errors import InvalidArgument, InvalidQuery, with_our_errors
 
-_WINDOW_SIZE: Final = 64
-_KEPT_CANDIDATES: Final = 16  # that a claim names of a kept window; concurrent claims each need one
-_CLAIM_QUERIES_MAX: Final = 8  # Another one is needed only if the first candidates have changed meanwhile.
+if TYPE_CHECKING:
+    from pynori.documents.database import Database
+
+# How many candidates each attempt of a claim names. Concurrent claims each need one.
+_CLAIM_CANDIDATE_COUNTS: Final = (8, 64, 256, *[CANDIDATES_MAX] * 5)
 _SUMMARY: Final = struct.Struct("<II")  # the writer's EditSummary
-_REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched, "outdated": WindowOutdated}
+_REFUSALS: Final = {"declined": EditDeclined, "no_match": NothingMatched, "outdated": ClaimOutdated}
 
 
-class _Metadata(msgspec.Struct, gc=False):
-    id: str = msgspec.field(name="@id")
+class _Find(msgspec.Struct, rename="pascal"):
+    """The part of a `FindPlan` that the writer needs for a claim."""
+
+    order: msgspec.Raw = msgspec.Raw(b"[]")
 
 
-class _Candidate(msgspec.Struct, gc=False):
-    metadata: _Metadata = msgspec.field(name="@metadata")
+_decode_find = msgspec.json.Decoder(_Find).decode
 
 
-class CandidatePage(msgspec.Struct, rename="pascal"):
-    """The response of a query for candidates. It has either ordinary `results`, or only their `ids`."""
-
-    results: list[_Candidate] = []
-    ids: list[str] = []
-    is_stale: bool = False
-    index_name: str | None = None
+class Candidates(NamedTuple):
+    ids: list[str]
+    etag: int  # the last one of the snapshot in which they were found
 
 
-_decode_page = msgspec.json.Decoder(CandidatePage).decode
+# Finds candidates. Its argument is called before anything that may take long, and may raise to move to a thread.
+FindCandidates = Callable[[Callable[[], None]], Candidates]
 
 
 class Editor(ABC):
-    """Runs edits for one database. Its host says how to query and how to write."""
+    """Runs edits for one database. Its host says where to find and how to write."""
 
     @abstractmethod
-    def _database(self) -> WindowHost: ...
+    def _database(self) -> Database: ...
 
     @abstractmethod
-    async def _run_query(self, body: bytes) -> bytes:
-        """Return the JSON of a `CandidatePage`."""
+    async def _run_find(self, find: FindCandidates) -> Candidates: ...
 
     @abstractmethod
     async def _write(self, batch: Batch) -> Sequence[CommandResult]: ...
 
     async def run(self, edit: Edit) -> Outcome:
-        """Raises EditDeclined, NothingMatched or CandidatesStale, and the errors of queries and writes."""
+        """Raises EditDeclined or NothingMatched, and the errors of writes."""
         if edit.is_claim:
             return await self._claim(edit)
-        ids = await self._find(edit.query, CANDIDATES_MAX + 1) if edit.query else edit.ids
+        ids = (await self._find(edit, CANDIDATES_MAX + 1)).ids if edit.find else edit.ids
         return outcome_of(await self._edit(edit.collection, bytes(edit.plan), ids))
 
     async def _claim(self, edit: Edit) -> Outcome:
-        queue = ClaimQueue(self._database(), edit)
-        if (window := queue.kept_window()) is not None:
-            with suppress(WindowOutdated):
-                return await self._claim_in(edit, queue, window, _KEPT_CANDIDATES)
-            queue.forget_window()
-        page_size = _WINDOW_SIZE
-        for _ in range(_CLAIM_QUERIES_MAX):
-            window, has_all = await self._find_window(edit, queue, page_size)
+        order = _order_of(edit)
+        for count in _CLAIM_CANDIDATE_COUNTS:
+            ids, etag = await self._find(edit, count)
+            claim = msgspec.json.encode({"Etag": etag, "Order": order})
+            plan = b'%b,"Claim":%b}' % (bytes(edit.plan).rstrip()[:-1], claim)
             try:
-                with suppress(WindowOutdated):
-                    return await self._claim_in(edit, queue, window, page_size)
+                with suppress(ClaimOutdated):
+                    return outcome_of(await self._edit(edit.collection, plan, ids))
             except NothingMatched:
-                if has_all:
+                if len(ids) < count:
                     raise
-                if page_size == CANDIDATES_MAX:
-                    break
-                page_size = CANDIDATES_MAX
         raise EditDeclined("the first match is not known")
 
-    async def _find_window(self, edit: Edit, queue: ClaimQueue, page_size: int) -> tuple[Window, bool]:
-        """Return the first candidates in Python's order, and whether there are no others."""
-        etag = queue.last_etag()
-        ids = await self._find(edit.query, page_size)
-        has_all = len(ids) < page_size
-        is_of_one_moment = True
-        if len(ids) > 1 and edit.doubts:
-            if await self._find(edit.doubts, 1):
-                ids = await self._confirm_order(edit, queue, ids)
-            is_of_one_moment = queue.last_etag() == etag
-        return Window(etag, ids, queue.beyond(ids, etag), is_of_one_moment), has_all
-
-    async def _claim_in(self, edit: Edit, queue: ClaimQueue, window: Window, count: int) -> Outcome:
-        """Claim one of the first `count` documents of a window."""
-        ids = window.ids[:count]
-        summary, claimed, *_ = await self._edit(edit.collection, window.add_to(bytes(edit.plan)), ids)
-        _, later_count = _SUMMARY.unpack(summary.payload)
-        queue.keep_rest(window, len(ids) - 1 - later_count, claimed.etag)
-        return Outcome(1, claimed)
-
-    async def _confirm_order(self, edit: Edit, queue: ClaimQueue, ids: list[str]) -> list[str]:
-        """Return the matches of a page that the index may have sorted wrongly, if it has not. Raises EditDeclined."""
-        if not edit.keys or len(ids) > _WINDOW_SIZE:
-            raise EditDeclined("the order of the candidates is not known")
-        matches, preceding = queue.confirm_order(ids)
+    async def _find(self, edit: Edit, count: int) -> Candidates:
+        plan_json = with_page(bytes(edit.find), count)
         try:
-            parameters = msgspec.json.decode(edit.query["QueryParameters"], type=dict[str, msgspec.Raw])
-        except KeyError, msgspec.ValidationError:
-            raise EditDeclined("the query has no parameters") from None
-        plan = msgspec.json.encode(preceding).decode()
-        query = {**edit.query, "Query": edit.filtered, "QueryParameters": {**parameters, "plan": plan}}
-        if not set(matches).issuperset(await self._find(query, len(matches) + 1)):
-            raise EditDeclined("the index sorts a match too late")
-        return matches
-
-    async def _find(self, query: Mapping[str, object], count: int) -> list[str]:
-        try:
-            page = _decode_page(await self._run_query(msgspec.json.encode({**query, "PageSize": count})))
-        except (InvalidQuery, msgspec.ValidationError) as error:
-            raise EditDeclined(f"the query finds no ids: {error}") from error
-        if page.is_stale:
-            raise CandidatesStale(page.index_name or "?")
-        return page.ids or [candidate.metadata.id for candidate in page.results]
+            return await self._run_find(partial(_find_candidates, self._database(), edit, plan_json))
+        except InvalidQuery as error:
+            raise EditDeclined(error.message) from error
 
     async def _edit(self, collection: str, plan: bytes, ids: list[str]) -> Sequence[CommandResult]:
         """Return the result with the summary, and then that of the last match."""
@@ -148,6 +106,30 @@ class Editor(ABC):
             return await self._write(batch)
         except InvalidArgument as error:
             raise_refusal(error)
+
+
+def _order_of(edit: Edit) -> msgspec.Raw:
+    try:
+        return _decode_find(edit.find).order
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise EditDeclined(f"the edit has no valid find: {error}") from None
+
+
+@with_our_errors
+def _find_candidates(
+    database: Database, edit: Edit, plan_json: bytes, before_blocking: Callable[[], None]
+) -> Candidates:
+    if not 0 < len(edit.collection.encode()) <= limits.ID_SIZE_BYTES_MAX:
+        raise EditDeclined("a find needs the name of a collection")
+    collection_key = key_of(edit.collection)
+    plan = parse_plan(plan_json)
+    # A queue is polled, so a claim gets its index at once.
+    database.value_indexes.prepare(collection_key, plan, edit.scans_first and not edit.is_claim, before_blocking)
+    with closing(database.snapshot()) as snapshot:
+        if snapshot.conflicted_collections():
+            raise EditDeclined("a document is in conflict")
+        find = finish_find(begin_find(snapshot, collection_key, plan))
+        return Candidates(find.ids(), snapshot.counts()[2])
 
 
 def build_batch(collection: str, plan: bytes, ids: list[str]) -> Batch:

@@ -10,7 +10,7 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
   is the string in lower case. A time is in ticks. `["id", ids, the same in lower case]` tests the document's id. In
   `["any", field, condition]`, the fields of the condition are those of one item of a list.
 - A *number* is a constant, a field, or `[sign, number, number]` with "+", "-", "*" or "/". A constant or an operand
-  may be `["decimal", digits]`. The operand `["stored", json]` of a comparison is read as its field is.
+  may be `["decimal", digits]`.
 - The condition `["compare", sign, value, value]` has "==", "<" or "<=". A *value* is like a number, but of any type,
   and may also be "part", "length" or "substring" of a field, as in `scan_plans.py`.
 - An *assignment* is `["value", json]`, `["number", number]`, or `["fields", assignments]` for a nested object.
@@ -22,7 +22,7 @@ plan are trees of JSON arrays, for `pynori_core.conditions`:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -33,32 +33,25 @@ if TYPE_CHECKING:
 
 Tree = Any
 CANDIDATES_MAX: Final = 1_024  # of one edit, which is one transaction
-CLAIM_KEYS_MAX: Final = 8  # also of the names in one
 PLAN_SIZE_BYTES_MAX: Final = 64 * 1_024  # An event loop parses it.
 
 
 class EditDeclined(Conflict):
-    """The edit is left to the client, and nothing was written. Like the next three, it never reaches a program."""
+    """The edit is left to the client, and nothing was written. Like the next two, it never reaches a program."""
 
     code = "edit_declined"
 
 
-class WindowOutdated(EditDeclined):
+class ClaimOutdated(EditDeclined):
     """The candidates of a claim may no longer begin with its first match."""
 
-    code = "window_outdated"
+    code = "claim_outdated"
 
 
 class NothingMatched(Conflict):
     """No candidate has matched."""
 
     code = "nothing_matched"
-
-
-class CandidatesStale(Conflict):
-    """The index that the message names has not caught up in time."""
-
-    code = "candidates_stale"
 
 
 class Plan(msgspec.Struct, rename="pascal"):
@@ -89,25 +82,15 @@ class FilterPlan(msgspec.Struct, rename="pascal"):
     passes_undecided: bool = True  # A match with `@expires` is undecided too.
 
 
-class ClaimKey(msgspec.Struct, frozen=True, array_like=True):
-    """A field by which a claim sorts."""
-
-    names: Annotated[list[str], msgspec.Meta(max_length=CLAIM_KEYS_MAX)]
-    reading: str
-    is_descending: bool
-
-
 class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):
-    """The body of `POST /bulk_docs/edit`. Its candidates are `ids`, or else the results of `query`."""
+    """The body of `POST /bulk_docs/edit`. Its candidates are `ids`, or else the results of `find`."""
 
     collection: str  # "": any
     plan: msgspec.Raw
     ids: list[str] = []
-    query: dict[str, msgspec.Raw] = {}  # the body of `POST /queries`, without a page size
-    is_claim: bool = False  # Only the first match is wanted, so a page of the query may be enough.
-    doubts: dict[str, msgspec.Raw] = {}  # a query for the documents that the index may have sorted wrongly
-    keys: Annotated[list[ClaimKey], msgspec.Meta(max_length=CLAIM_KEYS_MAX)] = []  # all of the query's order, or none
-    filtered: str = ""  # the text of the query without its order, and with a filter whose parameter is `plan`
+    find: msgspec.Raw = msgspec.Raw()  # a `FindPlan` (`finds.py`), without the size of a page
+    scans_first: bool = True  # The find gets an index only when it recurs.
+    is_claim: bool = False  # Only the first match is wanted, so a page of the find may be enough.
 
 
 class Outcome(NamedTuple):
@@ -121,5 +104,4 @@ class EditResponse(msgspec.Struct, rename="pascal"):
     match_count: int = 0
     change_vector: str = ""
     document: msgspec.Raw = msgspec.Raw(b"null")
-    stale_index: str = ""
     is_declined: bool = False

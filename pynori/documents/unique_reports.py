@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 import msgspec
-from pynori_core.documents import Batch, DocumentSnapshot
-from pynori_core.writer import add_owner_check, refusal_name, suspected_ids
+from pynori_core.documents import Batch, DocumentSnapshot, key_of
+from pynori_core.writer import add_owner_check, marked_documents, refusal_name
 
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import PynoriError, with_our_errors
 
 _SUSPECTS_MAX: Final = 20_000  # They are listed with the GIL, in a few milliseconds.
+_HEALTH_READS_MAX: Final = 1_000  # for one rule, since a report of health runs on an event loop
 
 
 def probe_of(rule: UniqueRule) -> Batch:
@@ -29,4 +30,18 @@ def is_built(refusal: PynoriError) -> bool | None:
 @with_our_errors
 def list_suspects(snapshot: DocumentSnapshot, rule: UniqueRule) -> list[str] | None:
     """Return ids among which are all duplicates under a rule that is built, or None if they are too many."""
-    return suspected_ids(snapshot, msgspec.json.encode(rule.for_writer()), _SUSPECTS_MAX)
+    documents = _marked(snapshot, rule, 0, _SUSPECTS_MAX + 1)
+    return [id for id, _ in documents] if len(documents) <= _SUSPECTS_MAX else None
+
+
+def first_duplicate(snapshot: DocumentSnapshot, rule: UniqueRule, now: int) -> tuple[str, str] | None:
+    """Return the ids of two documents with the same value. `now` is in ticks, or 0 while expiration is disabled."""
+    first_ids: dict[bytes, str] = {}
+    for id, value in _marked(snapshot, rule, now, _HEALTH_READS_MAX):
+        if value and (first_id := first_ids.setdefault(value, id)) != id:
+            return first_id, id
+    return None
+
+
+def _marked(snapshot: DocumentSnapshot, rule: UniqueRule, now: int, count_max: int) -> list[tuple[str, bytes]]:
+    return marked_documents(snapshot, key_of(rule.collection), msgspec.json.encode(rule.for_writer()), now, count_max)

@@ -2,7 +2,7 @@
 
 A rule is declared by an index of a fixed form, so it is replicated, backed up and copied like any other index. The host
 of a database reads the rules from its index definitions, and gives them to the writer, which enforces them
-(`ext/pynori_core/writer/unique_entries.pyx`). The client uses this module too, so it does not import the engine.
+(`ext/pynori_core/writer/unique_rules.pyx`). The client uses this module too, so it does not import the engine.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
     paths: tuple[Path, ...]  # those of a rule
     document: msgspec.Raw
     id: str  # under which the document is stored if there is no owner
-    free_id: str = ""  # No document may have this id then: a generated `id`, or the other form of a short key.
+    free_id: str = ""  # No document may have this id then: a generated `id`, or the bare id of its key.
     id_field: str = ""  # receives the id of the owner
     kept_field: str = ""  # keeps the value that it has in the owner
 

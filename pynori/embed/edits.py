@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.api.backend import Edited
-from pynori.documents.claim_windows import WindowHost
-from pynori.documents.editing import Editor
-from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, NothingMatched, Outcome
+from pynori.documents.editing import Candidates, Editor, FindCandidates
+from pynori.documents.edits import Edit, EditDeclined, NothingMatched, Outcome
 from pynori.embed.steps import result_of
+
+if TYPE_CHECKING:
+    from pynori.documents.database import Database
 
 Execute = Callable[[Batch], Sequence[CommandResult]]
 
@@ -21,14 +24,8 @@ def edited_by(outcome: Outcome) -> Edited:
 
 
 class EmbeddedEditor(Editor):
-    def __init__(
-        self,
-        answer: Callable[[bytes], bytes],
-        execute: Execute,
-        load_database: Callable[[], WindowHost],
-    ) -> None:
+    def __init__(self, execute: Execute, load_database: Callable[[], Database]) -> None:
         self._load_database = load_database
-        self._answer = answer
         self._execute = execute
 
     def run_now(self, edit: Edit) -> Edited | None:
@@ -37,16 +34,14 @@ class EmbeddedEditor(Editor):
             return edited_by(result_of(self.run(edit)))
         except NothingMatched:
             return Edited()
-        except CandidatesStale as error:
-            return Edited(stale_index=error.message)
         except EditDeclined:
             return None
 
-    def _database(self) -> WindowHost:
+    def _database(self) -> Database:
         return self._load_database()
 
-    async def _run_query(self, body: bytes) -> bytes:
-        return self._answer(body)
+    async def _run_find(self, find: FindCandidates) -> Candidates:
+        return find(lambda: None)
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:
         return self._execute(batch)

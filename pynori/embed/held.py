@@ -73,6 +73,7 @@ from pynori.runtime.scheduling import green, threads
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
+    from pynori.documents.database import Database
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.precedence import PrecedenceQueue
     from pynori.embed.commits import EmbeddedCommitter
@@ -439,7 +440,7 @@ class Held(Backend):
 
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
         """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
-        editor = EmbeddedEditor(self._find_candidates, execute or self.execute_in_turn, lambda: self.parts().database)
+        editor = EmbeddedEditor(execute or self.execute_in_turn, self._database_for_finds)
         return editor.run_now(edit)
 
     def upsert(self, request: UpsertRequest, execute: Execute | None = None) -> Upserted | None:
@@ -455,8 +456,10 @@ class Held(Backend):
             return None
 
     @with_our_errors
-    def _find_candidates(self, body: bytes) -> bytes:
-        return self._queries_for(Query(body)).answer_ids(body)
+    def _database_for_finds(self) -> Database:
+        """Return the database once it has the counts of earlier scans, which are kept with the queries."""
+        self.loaded_queries()
+        return self.parts().database
 
     def execute_in_turn(self, batch: Batch) -> list[CommandResult]:
         """Write a batch as soon as no transaction has precedence over it."""

@@ -368,11 +368,11 @@ class Joined(Backend):
             edit_json = msgspec.json.encode(edit)
         except UnicodeError:
             return None
-        response = self._once("edit", edit_json, more_ms=limits.QUERY_TIME_MS_DEFAULT if edit.query else 0)
+        response = self._once("edit", edit_json, more_ms=limits.QUERY_TIME_MS_DEFAULT if edit.find else 0)
         if response is None or isinstance(response, Edited):
             return response
-        match_count, written, json, stale_index = response
-        return Edited(match_count, None if written is None else self._received(written), json, stale_index)
+        match_count, written, json = response
+        return Edited(match_count, None if written is None else self._received(written), json)
 
     def upsert(self, request: UpsertRequest) -> Upserted | None:
         if self._held is not None:

@@ -36,7 +36,6 @@ from pynori.indexes.indexes import Indexes
 from pynori.indexes.moment import Moment
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
-from pynori.queries.candidate_ids import read_candidates
 from pynori.queries.match.index_source import moment_at_once
 from pynori.queries.pipeline.cache import NO_FLAGS, Pipelines
 from pynori.queries.pipeline.held import HeldMoments, stamp_of
@@ -101,7 +100,7 @@ class EmbeddedQueries(Part):
             await self.indexes.close()
             raise
         self._pipelines = _PipelinesForAnyThread(database, self.indexes, self._clock, self._running, self._on_loop)
-        self._pipelines.index_host.recurrence.restore(self._history.at_open.scans)
+        database.scan_counts.restore(self._history.at_open.scans)
         self.held_moments = HeldMoments(self._pipelines)
         database.note_commit()
         self._embedded.renew_index_holds = self.indexes.renew_holds
@@ -122,17 +121,13 @@ class EmbeddedQueries(Part):
             await self.indexes.delete_briefly_used()
         await self.indexes.close()
         if not self._database.options.read_only:
-            self._history.save(self._pipelines.index_host.recurrence.counts(), self.indexes.paged.copy())
+            self._history.save(self._database.scan_counts.all(), self.indexes.paged.copy())
 
     def answer(self, query: Query) -> tuple[Response, int]:
         """Return the response to a query, and the last etag of the documents that it has read."""
         if query.members is None:
             return self.answer_with_etag(query.body)
         return self._while_open(self._answer_directly, query)
-
-    def answer_ids(self, body: bytes) -> bytes:
-        """Return the response to a body of `POST /queries` for the candidates of an edit."""
-        return self._while_open(partial(self._answer, read=read_candidates), body)[0]
 
     def answer_with_etag(self, body: bytes) -> tuple[bytes, int]:
         """As `answer`, from JSON to JSON."""
@@ -166,22 +161,23 @@ class EmbeddedQueries(Part):
             budget.charge_request()
         outcome = self._pipelines.try_run_directly(query, NO_FLAGS)
         if not isinstance(outcome, Finished):
-            return self._finish(outcome, body_with_offer(query), read_response)
+            return self._finish(outcome, body_with_offer(query))
         answer = _answer_of(outcome)
         if budget is not None:
             size_bytes = len(outcome.body) or sum(map(len, answer.results))
             budget.charge_documents(len(answer.results) + len(answer.includes), size_bytes)
         return answer, outcome.last_etag
 
-    def _answer(self, body: bytes, read: Read = read_response) -> tuple[bytes, int]:
+    def _answer(self, body: bytes) -> tuple[bytes, int]:
         outcome = self._pipelines.try_run(body, NO_FLAGS)
         if isinstance(outcome, Finished):
             return outcome.body, outcome.last_etag
-        return self._finish(outcome, body, read)
+        return self._finish(outcome, body)
 
-    def _finish(self, call: Call | None, body: bytes, read: Read) -> tuple[bytes, int]:
+    def _finish(self, call: Call | None, body: bytes) -> tuple[bytes, int]:
         """Run a query that the engine could not answer at once."""
         require_thread()
+        read: Read = read_response
         if body.endswith(OFFERS_COLUMNS):
             from pynori.queries.exports import read_columns_or_json  # slow to import
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 
+from pynori.documents.scan_counts import ScanCount
 from pynori.embed.store import data_directory_of
 from pynori.errors import PynoriError
-from pynori.queries.plan.recurrence import ScanCount
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
@@ -22,7 +22,7 @@ FORMAT = 1
 
 class History(msgspec.Struct, rename="pascal"):
     format: int
-    scans: dict[str, ScanCount] = {}  # as `Recurrence.counts` returns them
+    scans: dict[str, ScanCount] = {}  # as `ScanCounts.all` returns them
     paged_indexes: dict[str, bool] = {}  # as `Indexes.paged`
 
 

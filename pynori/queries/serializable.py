@@ -24,6 +24,7 @@ from pynori_core.writer import with_guards
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.finds import FIND_FUNCTION
 from pynori.documents.guards import (
     ANY_CHANGE,
     SCRIPT_FAILS,
@@ -63,7 +64,7 @@ _UNKNOWN_ETAG: Final = -1
 _LOCAL_FUNCTIONS: Final = frozenset((
     "avg", "boost", "count", "endswith", "exact", "exists", "facet", "id", "key", "max", "min", "pynori.holds",
     "regex", "score", "search", "startswith", "sum", "unaccented", "vector.search",
-    REPORT_FUNCTION, *OPERATORS, *REPORT_AGGREGATES, *REPORT_VALUES,
+    FIND_FUNCTION, REPORT_FUNCTION, *OPERATORS, *REPORT_AGGREGATES, *REPORT_VALUES,
 ))  # fmt: skip
 
 

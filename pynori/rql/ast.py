@@ -444,6 +444,13 @@ def field_filter_of(query: Query) -> Expression | None:
     return None
 
 
+def find_of(query: Query) -> Expression | None:
+    """Return the argument of `where pynori.find(plan)`, by which the Python API finds and sorts documents."""
+    if query.where is not None and is_call(query.where, "pynori.find") and len(query.where.arguments) == 1:
+        return query.where.arguments[0]
+    return None
+
+
 def is_id(expression: Expression) -> TypeGuard[Call]:
     """`id()`, or `id(alias)`."""
     return is_call(expression, "id")

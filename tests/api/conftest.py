@@ -7,6 +7,7 @@ import pytest
 from pynori_core.tools import check
 
 import pynori
+from pynori import limits
 from pynori.parts.runner import Host
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.testing.server import LocalServer
@@ -22,6 +23,12 @@ def late_first_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a whole interval pass before the first sweep of expired documents, which could race with a test's writes."""
     for host in (Host, ClusterHost):
         monkeypatch.setattr(host, "catch_up_ms", 3_600_000)
+
+
+@pytest.fixture
+def many_indexes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let each of the many questions of a random test have value indexes of its own."""
+    monkeypatch.setattr(limits, "VALUE_INDEXES_MAX", 1_000)
 
 
 @pytest.fixture(scope="module")

@@ -1,11 +1,13 @@
-"""The stored entries of unique rules are found again, which they are only while values are hashed alike."""
+"""The unique rules of 0.4.0 get value indexes in place of their own entries."""
 
 from pathlib import Path
 
 import pytest
+from pynori_core.storage import Env
 
 import pynori
 from pynori.errors import DuplicateValue
+from tests.api.value_worlds import check
 from tests.compat.make_schemas import unpack_folder
 from tests.compat.make_unique import ARCHIVE, VALUES
 
@@ -21,3 +23,6 @@ def test_the_golden_rules_are_enforced(tmp_path: Path, has_definitions: bool) ->
                 with pytest.raises(DuplicateValue):
                     db.put("rows/new", row)
         assert db.put("rows/new", {"plain": "äda"}).id in db
+    assert check(tmp_path) == []
+    with Env.open(str(tmp_path), read_only=True) as env, env.read() as txn:
+        assert not [key for key, _ in txn.tree(b"database").items() if key.startswith(b"unique/")]

@@ -31,12 +31,13 @@ from tests.core.crash_history import (
     World,
 )
 from tests.core.crash_stores import EncryptedStoresWorld, StoresWorld
+from tests.core.value_history import ValueWorld
 from tests.indexes.crash_world import IndexWorld
 
 PROFILES: dict[str, type[World]] = {
     "trees": TreeWorld, "documents": DocumentWorld, "extensions": ExtensionWorld, "indexes": IndexWorld,
     "encrypted": EncryptedWorld, "loads": LoadingWorld, "stores": StoresWorld,
-    "encrypted_stores": EncryptedStoresWorld,
+    "encrypted_stores": EncryptedStoresWorld, "values": ValueWorld,
 }  # fmt: skip
 SECTORS = (4096, 512)
 ALL, SOME = -1, -2  # changes of names

@@ -31,6 +31,7 @@ def round_jobs(run: str, seed: int) -> list[list[str]]:
         ["seeds", "encrypted", str(seed), str(SEEDS_PER_JOB), "500"],
         ["seeds", "loads", str(seed), str(SEEDS_PER_JOB), "300"],
         ["seeds", "extensions", str(seed + 3 * SEEDS_PER_JOB), str(SEEDS_PER_JOB), "500"],
+        ["seeds", "values", str(seed), str(SEEDS_PER_JOB), "300"],
         ["seeds", "encrypted_stores" if number % 4 == 3 else "stores", str(seed), str(SEEDS_PER_JOB), "700"],
         ["sequences", "stores", "3", part, str(SEQUENCE_PARTS)],
         ["sequences", "trees" if number % 2 else "documents", "3", part, str(SEQUENCE_PARTS)],

@@ -1,4 +1,4 @@
-"""What the writer and native query plans use of this module."""
+"""What value indexes, the writer and native query plans use of this module."""
 
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memcmp, memset, strlen
@@ -78,6 +78,11 @@ cdef inline bint is_digit(uint8_t character) noexcept nogil:
 
 
 cdef int64_t iso_ticks(const BlittableValue* value, bint* has_zone) noexcept nogil
+cdef int64_t exact_ticks(const BlittableValue* value) noexcept nogil
+# Whether a string is in the form in which a class writes that type.
+cdef bint is_date(const BlittableValue* string) noexcept nogil
+cdef bint is_datetime(const BlittableValue* string) noexcept nogil
+cdef bint is_uuid(const BlittableValue* string) noexcept nogil
 cdef bint condition_holds(Evaluation* evaluation, BlittableValue condition) noexcept nogil
 cdef Scalar number_compute(Evaluation* evaluation, BlittableValue node) noexcept nogil
 cdef bint type_fits(Evaluation* evaluation, BlittableValue wanted, BlittableValue value) noexcept nogil

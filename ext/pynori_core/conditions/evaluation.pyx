@@ -248,11 +248,7 @@ cdef bint field_test_holds(Evaluation* evaluation, const BlittableValue* test) n
     cdef Scalar value = field_convert(evaluation, &field, stored)
     if is_word(name, b"in"):
         return is_among(evaluation, value, &operand)
-    cdef Scalar given
-    if is_word(element_of(&operand, 0), b"stored"):
-        given = field_convert(evaluation, &field, element_of(&operand, 1))
-    else:
-        given = constant_of(evaluation, operand)
+    cdef Scalar given = constant_of(evaluation, operand)
     if is_word(name, b"folds"):
         return folds_to(evaluation, value, given)
     if is_word(name, b"starts") or is_word(name, b"ends"):

@@ -53,23 +53,38 @@ cdef bint simple_type_fits(Evaluation* evaluation, BlittableValue name, const Bl
         and scalar_of(evaluation, value[0]).kind != SCALAR_UNDECIDED
 
 
-cdef bint string_fits(BlittableValue name, const BlittableValue* value) noexcept nogil:
+cdef bint string_fits(BlittableValue name, const BlittableValue* string) noexcept nogil:
+    if is_word(name, b"date"):
+        return is_date(string)
+    if is_word(name, b"uuid"):
+        return is_uuid(string)
+    return is_word(name, b"datetime") and is_datetime(string)
+
+
+cdef bint is_date(const BlittableValue* string) noexcept nogil:
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
-    cdef bint has_short_zone
-    blittable_string(value, &text, &size)
-    if is_word(name, b"date"):
-        return size == DATE_TEXT_SIZE and exact_ticks(value) >= 0
-    if is_word(name, b"uuid"):
-        return size == UUID_TEXT_SIZE and is_uuid(text)
-    if not is_word(name, b"datetime") or size < SECONDS_TEXT_SIZE or text[DATE_TEXT_SIZE] != c'T':
+    blittable_string(string, &text, &size)
+    return size == DATE_TEXT_SIZE and exact_ticks(string) >= 0
+
+
+cdef bint is_datetime(const BlittableValue* string) noexcept nogil:
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    blittable_string(string, &text, &size)
+    if size < SECONDS_TEXT_SIZE or text[DATE_TEXT_SIZE] != c'T':
         return False
-    has_short_zone = text[size - 3] in b"+-" or text[size - 5] in b"+-"
-    return text[SECONDS_TEXT_SIZE - 3] == c':' and not has_short_zone and exact_ticks(value) >= 0
+    cdef bint has_short_zone = text[size - 3] in b"+-" or text[size - 5] in b"+-"
+    return text[SECONDS_TEXT_SIZE - 3] == c':' and not has_short_zone and exact_ticks(string) >= 0
 
 
-cdef bint is_uuid(const uint8_t* text) noexcept nogil:
+cdef bint is_uuid(const BlittableValue* string) noexcept nogil:
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
     cdef int index
+    blittable_string(string, &text, &size)
+    if size != UUID_TEXT_SIZE:
+        return False
     for index in range(UUID_TEXT_SIZE):
         if index in (8, 13, 18, 23):
             if text[index] != c'-':

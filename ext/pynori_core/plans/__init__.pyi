@@ -184,6 +184,8 @@ class NativeStages:
         """Take the documents that have these ids."""
     def read_prefix(self, prefix: Slot) -> None:
         """Take the documents whose ids begin with a prefix."""
+    def read_found(self, find_for: Callable[[dict[str, Any]], Document]) -> None:
+        """Take the results of a find in the collection. `find_for` returns its plan for some parameters."""
     def read_index(
         self,
         index: IndexStore,

@@ -1,4 +1,4 @@
-"""Where the results of a query come from: an index, a collection, some ids, or a prefix of ids.
+"""Where the results of a query come from: an index, a find, a collection, some ids, or a prefix of ids.
 
 Nothing here needs the GIL, except for the batches of a filter's script. The codes are those of results.pyx.
 
@@ -15,8 +15,10 @@ from pynori_core.documents cimport (
     FORM_FULL, ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, item_expand,
     item_write, monotonic_ns, snapshot_find, walk_collection, walk_next, walk_prefix,
 )
+from pynori_core.encoding cimport BlittableValue
 from pynori_core.index cimport EntryView, IdList, entry_read, ids_add, ids_init, ids_release, trees_in_time, trees_step
 from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, cursor_value
+from pynori_core.values cimport Finder, finder_begin, finder_release, finder_row, finder_row_count, finder_step
 
 cdef enum:
     SKIPPED_MAX = 1048576              # documents of a collection; no deadline ends that count
@@ -30,11 +32,13 @@ cdef enum Access:
     OF_COLLECTION
     OF_IDS
     OF_PREFIX
+    OF_FIND
 
 cdef struct Source:
     Access access
     Text collection                    # its key; empty: any
     const void* keys                   # a tuple of bytes: the ids, or the one prefix
+    BlittableValue find                # the plan of a find
     const void* facet_names            # as facets_write takes them
     const PlainFacet* facets
     uint64_t deadline_ns               # for reading without an index
@@ -50,6 +54,8 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
         return filtered_page_find(answer) or entries_write(answer)
     if source.access == OF_INDEX:
         return matches_page_find(answer, answer.take) or entries_write(answer)
+    if source.access == OF_FIND:
+        return found_write(answer, source)
     if source.collection.size:
         code = collection_find(&answer.documents.tables, source.collection.data, source.collection.size, &number)
     if code == OK and source.access == OF_COLLECTION:
@@ -258,6 +264,39 @@ cdef int beginning_write(Answering* answer, const Source* source, uint32_t numbe
             code, steps = code or (E_CLOSED if monotonic_ns() > source.deadline_ns else OK), 0
         code = code or cursor_next(&walk.cursor)
     return code
+
+
+cdef int found_write(Answering* answer, const Source* source) noexcept nogil:
+    """Write the results of a find. One that concerns the upkeep of value indexes is left to the Python form."""
+    cdef Finder finder
+    cdef int code = finder_begin(&finder, &answer.documents, source.collection, &source.find)
+    if code != OK or finder.wanted.size or finder.idle_number:
+        code = E_BUSY
+    else:
+        code = finder_run(&finder, source.deadline_ns) or finder_rows_write(answer, source, &finder)
+    finder_release(&finder)
+    return code
+
+
+cdef int finder_run(Finder* finder, uint64_t deadline_ns) noexcept nogil:
+    cdef int code = finder_step(finder)
+    while code == E_BUSY:
+        code = E_CLOSED if monotonic_ns() > deadline_ns else finder_step(finder)
+    return code
+
+
+cdef int finder_rows_write(Answering* answer, const Source* source, Finder* finder) noexcept nogil:
+    cdef size_t first = min(answer.finding.skip, finder_row_count(finder))
+    cdef size_t count = min(answer.finding.limit, finder_row_count(finder) - first)
+    cdef size_t index
+    cdef Item item
+    answer.finding.total = finder.total
+    for index in range(count):
+        if will_be_large(answer, index, count) or finder_row(finder, first + index, &item) != OK:
+            return E_BUSY
+        if document_write(answer, source, &item, index) != OK:
+            return E_BUSY
+    return OK
 
 
 # ---- with one

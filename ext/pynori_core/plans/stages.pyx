@@ -21,6 +21,7 @@ from pynori_core.documents cimport (
     DocumentSnapshot, DocumentStore, Text, include_set_init, include_set_release, monotonic_ns, snapshot_view,
     store_keep_output, store_take_output,
 )
+from pynori_core.encoding cimport document_view
 from pynori_core.index cimport ColumnArray, IndexSnapshot, IndexStore, View, lowered, numbers_array, ordered_take
 from pynori_core.storage cimport Env, env_confirm_or_raise
 from pynori_core.thread_pool cimport PoolTask
@@ -57,6 +58,7 @@ cdef class NativeStages:
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
     cdef tuple ids                     # slots of the ids, or of their prefix
+    cdef object find_for               # returns the plan of a find, as a binary document, for some parameters
     cdef IndexStore index              # None if the query reads documents directly
     cdef bint is_reduced               # the index holds groups, not documents
     cdef bint is_once                  # a document with several matching entries is returned once
@@ -88,6 +90,10 @@ cdef class NativeStages:
     def read_prefix(self, prefix):
         self.access = OF_PREFIX
         self.ids = (prefix,)
+
+    def read_found(self, find_for not None):
+        self.access = OF_FIND
+        self.find_for = find_for
 
     def read_index(self, IndexStore index not None, bint is_reduced, bint is_once, plan_for not None,
                    bint is_plan_per_commit):
@@ -199,6 +205,7 @@ cdef class Run:
     cdef View view                     # of `index`
     cdef DocumentSnapshot documents
     cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
+    cdef object find                   # and for `work.source.find`
     cdef DocumentFilter filter         # likewise for `work.answer.filtering`
     cdef BatchCaller batch_caller      # and for `work.answer.batch`
     cdef BoundScript script            # and for `work.answer.projection`
@@ -338,6 +345,9 @@ cdef int run_bind_source(Run run, tuple page) except -1:
         run.keys = keys_in(stages.ids, run.parameters)
     elif stages.access == OF_PREFIX:
         run.keys = (key_in(stages.ids[0], run.parameters),)
+    elif stages.access == OF_FIND:
+        run.find = stages.find_for(run.parameters)
+        document_view(run.find, &source.find)
     source.keys = <void*>run.keys
     return 0
 

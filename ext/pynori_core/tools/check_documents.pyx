@@ -26,6 +26,8 @@ from pynori_core.trees cimport (
     cursor_value, scan_next, scan_start, set_contains, set_count, table_find, table_row, tree_get64, tree_open,
 )
 
+from pynori_core.values import check_value_indexes
+
 
 cdef class DocumentChecker:
     cdef Txn* txn
@@ -360,4 +362,4 @@ def check_documents(Transaction owner not None):
     checker.others()
     checker.order()
     checker.departures()
-    return checker.findings
+    return checker.findings + check_value_indexes(owner)

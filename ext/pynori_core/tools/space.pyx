@@ -16,7 +16,7 @@ from pynori_core.storage cimport PAGE_SIZE, EnvStatistics, TreeHeader, env_stati
 from pynori_core.trees cimport Tree, tree_header, tree_open_id
 
 cdef enum:
-    TREES_MAX = 84                     # places of the first catalog page; a database has five trees
+    TREES_MAX = 84                     # places of the first catalog page; a database has six trees
 
 
 def space(DocumentStore store not None, bint collections=False):

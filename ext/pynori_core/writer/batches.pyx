@@ -12,6 +12,7 @@ from pynori_core.documents cimport (
     COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, ITEM_NOTE, Command,
     ExtensionOrder, command_blamed, command_bucket, command_decode, compression_train, has_bucket,
 )
+from pynori_core.values cimport COMMAND_INDEX
 
 
 cdef inline bint is_misplaced(const Writer* writer, const Command* command) noexcept nogil:
@@ -61,6 +62,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = edit_execute(writer, &edit, &command, results, failure)
         elif command.header.kind == COMMAND_OWNER:
             code = owner_check(writer, &command, size - position, results, failure)
+        elif command.header.kind == COMMAND_INDEX:
+            code = index_command_execute(writer, &command, results)
         elif command.header.kind == COMMAND_POSITION:
             code = note_position(writer, &command, results)
         elif command.header.kind == COMMAND_VERSION:

@@ -1,39 +1,36 @@
-"""Decides whether the candidates of a claim still begin with its first match (`pynori/documents/claim_windows.py`).
+"""Decides whether a candidate of a claim is still its first match.
 
 **Invariant:** a claim takes a document that was the first match at some moment of the call, and finds nothing only if
-nothing matched at such a moment. If the call's own query has found the candidates, and none up to the match has
-changed, that is the moment of the query. Otherwise it is the present one, provided that no document has *entered* the
-window since its etag. Any other claim is refused as outdated.
+nothing matched at such a moment. Its candidates are the first matches of a find. If none up to the match has changed
+since, that is the moment of the find. Otherwise it is the present one, provided that the match itself is unchanged and
+no changed document precedes it. Any other claim is refused as outdated.
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint64_t
 
-from pynori_core.base cimport E_NOT_FOUND, OK
+from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_clear
 from pynori_core.conditions cimport Evaluation, condition_holds, give_up, member_of, root_of, type_fits
-from pynori_core.documents cimport ITEM_DOCUMENT, Item, tables_set
-from pynori_core.encoding cimport BLITTABLE_OBJECT, BLITTABLE_TRUE, BlittableValue
+from pynori_core.documents cimport ITEM_ARCHIVED, ITEM_DOCUMENT, Item, tables_set
+from pynori_core.encoding cimport BLITTABLE_OBJECT, BlittableValue
 from pynori_core.trees cimport set_next
+from pynori_core.values cimport columns_append, keys_compare, output_text, sort_key_append
 
 cdef enum:
-    WINDOW_CHANGES_MAX = 256           # After more of them, a query is cheaper.
+    CLAIM_CHANGES_MAX = 1024           # After more of them, another find is cheaper.
 
-cdef enum Placement:
-    IS_OUTSIDE                         # It does not match, or is beyond the window.
-    IS_WITHIN
-    MAY_BE_WITHIN
-
-cdef struct ClaimWindow:
+cdef struct Claim:
     bint is_given                      # The edit is a claim.
-    bint is_of_call                    # The candidates so far are as the call's own query has found them.
-    uint64_t etag
-    BlittableValue beyond              # holds only for documents that are sorted after the last candidate
+    bint is_unchanged                  # The candidates so far are as the find has read them.
+    uint64_t etag                      # the last one that the find has seen
 
 
-cdef ClaimWindow window_of(const BlittableValue* plan) noexcept nogil:
-    cdef BlittableValue window = member_of(plan, b"Window")
-    cdef bint is_new = member_of(&window, b"IsNew").type == BLITTABLE_TRUE
-    cdef uint64_t etag = <uint64_t>member_of(&window, b"Etag").integer
-    return ClaimWindow(window.type == BLITTABLE_OBJECT, is_new, etag, member_of(&window, b"Beyond"))
+cdef Claim claim_begin(Writer* writer, const BlittableValue* plan, Evaluation* evaluation) noexcept nogil:
+    cdef BlittableValue claim = member_of(plan, b"Claim")
+    cdef BlittableValue order = member_of(&claim, b"Order")
+    output_clear(&writer.values.order)
+    if not columns_append(&writer.values.order, &order):
+        give_up(evaluation)
+    return Claim(claim.type == BLITTABLE_OBJECT, True, <uint64_t>member_of(&claim, b"Etag").integer)
 
 
 cdef inline void evaluation_turn_to(Evaluation* evaluation, const Item* item) noexcept nogil:
@@ -42,31 +39,45 @@ cdef inline void evaluation_turn_to(Evaluation* evaluation, const Item* item) no
     evaluation.id.size = item.header.id_size
 
 
-cdef Placement placement_of(const ClaimWindow* window, const BlittableValue* plan, Evaluation* evaluation,
-                            const Item* item) noexcept nogil:
-    evaluation_turn_to(evaluation, item)
-    if evaluation.has_class and not type_fits(evaluation, member_of(plan, b"Type"), evaluation.document):
-        give_up(evaluation)
-    cdef bint is_within = condition_holds(evaluation, member_of(plan, b"Where")) \
-        and not condition_holds(evaluation, window.beyond)
-    if evaluation.is_undecided:
-        return MAY_BE_WITHIN
-    return IS_WITHIN if is_within else IS_OUTSIDE
+cdef inline bint claim_key_read(Writer* writer, const Item* item, Output* key) noexcept nogil:
+    output_clear(key)
+    return sort_key_append(key, output_text(&writer.values.order), item, &writer.values.work)
 
 
-cdef int window_check(Writer* writer, const ClaimWindow* window, const BlittableValue* plan, Evaluation* evaluation,
-                      uint32_t collection, bint* is_current) noexcept nogil:
-    """Find out whether no document has entered a window."""
-    cdef uint64_t etag = window.etag
-    cdef Item item
+cdef bint may_precede(Writer* writer, const BlittableValue* plan, Evaluation evaluation,
+                      const Item* item) noexcept nogil:
+    """Return whether a document may match, and be sorted before the key in `writer.values.old_entries`."""
+    cdef Output* key = &writer.values.new_entries
+    if item.header.flags & ITEM_ARCHIVED:
+        return False
+    evaluation_turn_to(&evaluation, item)
+    if evaluation.has_class and not type_fits(&evaluation, member_of(plan, b"Type"), evaluation.document):
+        return True
+    if not condition_holds(&evaluation, member_of(plan, b"Where")) and not evaluation.is_undecided:
+        return False
+    if not claim_key_read(writer, item, key):
+        return True
+    return keys_compare(output_text(key), output_text(&writer.values.old_entries)) < 0
+
+
+cdef int claim_check(Writer* writer, const Claim* claim, const BlittableValue* plan, Evaluation* evaluation,
+                     const Item* match, bint* is_first) noexcept nogil:
+    """Find out whether the first match may be taken. That is undecided if it has no place in the order."""
+    cdef uint64_t etag = claim.etag
+    cdef Item changed
     cdef int code
-    is_current[0] = False
-    for _ in range(WINDOW_CHANGES_MAX):
-        code = set_next(&writer.tables.items, tables_set(collection, ITEM_DOCUMENT), etag + 1, &etag)
+    is_first[0] = True
+    if not claim_key_read(writer, match, &writer.values.old_entries):
+        give_up(evaluation)
+    if claim.is_unchanged or evaluation.is_undecided:
+        return OK
+    is_first[0] = False
+    for _ in range(CLAIM_CHANGES_MAX):
+        code = set_next(&writer.tables.items, tables_set(match.header.collection, ITEM_DOCUMENT), etag + 1, &etag)
         if code == E_NOT_FOUND:
-            is_current[0] = True
+            is_first[0] = True
             break
-        code = code or version_row(writer, etag, &item)
-        if code != OK or placement_of(window, plan, evaluation, &item) != IS_OUTSIDE:
+        code = code or version_row(writer, etag, &changed)
+        if code != OK or may_precede(writer, plan, evaluation[0], &changed):
             return code
     return OK

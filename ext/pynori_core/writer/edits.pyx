@@ -57,7 +57,7 @@ cdef struct Edit:                      # while its batch is executed
     BlittableValue old_path            # of a rename, or else of the type 0
     BlittableValue new_path
     Evaluation evaluation
-    ClaimWindow window
+    Claim claim
     uint32_t candidates_left
     uint32_t match_count
     int64_t match_count_max
@@ -113,7 +113,7 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
         rename = member_of(&edit.plan, b"Rename")
         edit.old_path = element_of(&rename, 0)
         edit.new_path = element_of(&rename, 1)
-        edit.window = window_of(&edit.plan)
+        edit.claim = claim_begin(writer, &edit.plan, &edit.evaluation)
         edit.candidates_left = <uint32_t>command.header.spelling
         edit.evaluation.has_class = member_of(&edit.plan, b"Type").type == BLITTABLE_ARRAY
         edit.evaluation.steps_left = EDIT_STEPS_MAX
@@ -132,7 +132,7 @@ cdef int edit_execute(Writer* writer, Edit* edit, const Command* command, Output
     if code == OK and edit.evaluation.is_undecided:
         return edit_refuse(failure, REFUSAL_DECLINED)
     if code == OK and edit.candidates_left == 0 and edit.match_count == 0:
-        return edit_refuse(failure, REFUSAL_OUTDATED if needs_window_check(edit) else REFUSAL_NO_MATCH)
+        return edit_refuse(failure, REFUSAL_OUTDATED if has_lost_candidate(edit) else REFUSAL_NO_MATCH)
     return code
 
 
@@ -176,17 +176,16 @@ cdef inline bint is_edit_refusal(const CommandFailure* failure) noexcept nogil:
     return failure.code == E_INVALID and failure.detail.offset in (REFUSAL_DECLINED, REFUSAL_NO_MATCH)
 
 
-cdef inline bint needs_window_check(const Edit* edit) noexcept nogil:
-    return edit.window.is_given and not edit.window.is_of_call
+cdef inline bint has_lost_candidate(const Edit* edit) noexcept nogil:
+    return edit.claim.is_given and not edit.claim.is_unchanged
 
 
 cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Output* results,
                         CommandFailure* failure) noexcept nogil:
     cdef size_t start = results.size
     cdef uint32_t collection = 0
-    cdef bint is_current = False
+    cdef bint is_first = True
     cdef bint has_other_spelling = False
-    cdef Placement placement
     cdef Subject subject
     cdef Item item
     cdef int code = subject_start(writer, command, &subject)
@@ -198,22 +197,22 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
         code = spelling_compare(writer, command, &subject, &has_other_spelling)
     if code != OK or not subject.exists or has_other_spelling or (
             command.header.collection_size and collection != subject.cover.collection):
-        edit.window.is_of_call = False
+        edit.claim.is_unchanged = False
         return code
     code = subject_row(writer, &subject, &item)
     if code != OK:
         return code
-    edit.window.is_of_call &= item.etag <= edit.window.etag
-    if needs_window_check(edit):
-        placement = placement_of(&edit.window, &edit.plan, &edit.evaluation, &item)
-        if placement == IS_OUTSIDE:
-            return OK
-        if placement == IS_WITHIN:
-            code = window_check(writer, &edit.window, &edit.plan, &edit.evaluation, collection, &is_current)
-        if not is_current:
-            return code or edit_refuse(failure, REFUSAL_OUTDATED)
+    if edit.claim.is_given and item.etag > edit.claim.etag:
+        edit.claim.is_unchanged = False    # `claim_check` finds it again if it still matters.
+        return OK
     if not edit_matches(writer, edit, &item):
         return OK
+    if edit.claim.is_given:
+        code = claim_check(writer, &edit.claim, &edit.plan, &edit.evaluation, &item, &is_first)
+    if code != OK or edit.evaluation.is_undecided:
+        return code
+    if not is_first:
+        return edit_refuse(failure, REFUSAL_OUTDATED)
     edit.match_count += 1
     if member_of(&edit.plan, b"Deletes").type == BLITTABLE_TRUE:
         return edit_write(writer, edit, &item, NULL, results, failure)

@@ -27,6 +27,7 @@ from pynori_core.documents cimport (
     ITEM_REVISION, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Command, ExtensionOrder, FrameHeader, VectorEntry,
     command_decode, frame_of_changes, known_write, position_write, tables_vector, vector_format,
 )
+from pynori_core.values cimport COMMAND_INDEX
 
 cdef enum:
     RUN_AGAIN = -1                     # in place of an ErrorCode: the transaction has ended, and nobody is answered yet
@@ -113,7 +114,7 @@ cdef bint is_local_command(const Command* command) noexcept nogil:
     if command.header.kind == COMMAND_POSITION:
         return not is_shared_position(command)
     if command.header.kind != COMMAND_EXTEND:
-        return command.header.kind == COMMAND_PURGE
+        return command.header.kind in (COMMAND_PURGE, COMMAND_INDEX)
     return (order.kind == ITEM_NOTE and not is_agreed_note(command)) or is_rules_command(command)
 
 

@@ -46,15 +46,18 @@ cdef enum Origin:                      # of a version that is written
 cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                Origin origin) noexcept nogil:
     """Write a document or a tombstone like `row_append`, and also update its lists, revisions and extensions."""
-    cdef int code
-    if writer.unique.rules.size != 0:
-        code = unique_follow(writer, subject, collection, origin == MADE_HERE and not subject.flags & ITEM_FROM_INDEX)
-        if code != OK:
-            return code
     if likely(not writer.state.is_extended and not subject.conflicted and writer.former.size == 0
               and subject.flags < ITEM_HAS_REVISIONS):
-        return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
+        return document_append(writer, subject, collection, vector_count, origin)
     return document_write_extended(writer, subject, collection, vector_count, origin)
+
+
+cdef inline int document_append(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
+                                Origin origin) noexcept nogil:
+    """Store a version whose body and flags are final, with its entries in the value indexes."""
+    cdef bint may_refuse = origin == MADE_HERE and not subject.flags & ITEM_FROM_INDEX
+    cdef int code = values_follow(writer, subject, collection, may_refuse)
+    return code or row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
 
 
 cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
@@ -80,7 +83,7 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
     if subject.flags >= ITEM_HAS_REVISIONS:
         writer.state.is_extended = True
     if code == OK:
-        code = row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
+        code = document_append(writer, subject, collection, vector_count, origin)
     if writer.is_following:  # The commit has all rows that follow from this one.
         return code
     if code == OK and origin != RELISTED and (subject.flags & ITEM_HAS_REVISIONS or subject.body_size == 0):

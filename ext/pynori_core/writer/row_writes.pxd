@@ -15,7 +15,7 @@ from pynori_core.documents cimport (
 )
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.storage cimport Txn
-from pynori_core.trees cimport Finger, IndexEntry
+from pynori_core.trees cimport Finger, IndexEntry, Tree
 
 cdef enum:
     WRITER_COLLECTIONS = 32            # remembered during a transaction; the oldest makes room
@@ -59,6 +59,22 @@ cdef struct UniqueState:
     uint32_t command_index             # in that batch
     bint has_taken_value               # That batch has given a document a value that it did not hold.
 
+cdef enum TreePresence:
+    TREE_UNKNOWN
+    TREE_MISSING
+    TREE_OPEN
+
+cdef struct ValueState:                # of the value indexes
+    TreePresence presence              # of their tree, in this transaction
+    Tree tree
+    uint32_t collection                # whose indexes are in `records`, or 0
+    Output records                     # IndexRecords, without those that are being dropped
+    Output record                      # one that is being changed
+    Output old_entries                 # of the document that is being written, in one index
+    Output new_entries
+    Output work
+    Output order                       # the columns by which the claim that is being executed sorts
+
 cdef struct Writer:
     DocumentTables tables
     Finger fingers[4]                  # of the table of items (TABLE_FINGERS)
@@ -98,6 +114,7 @@ cdef struct Writer:
     uint64_t etag_before_agreed        # the last etag before that batch
     Output* new_effects                # where the gate collects what `effects.pyx` lists
     Output* new_receipts               # where the gate collects the receipts of the transaction
+    ValueState values
     UniqueState unique
     void* compression_rule             # the size (u32) and the bytes of the host's rule; atomic. NULL: the stored one
     Compression compression

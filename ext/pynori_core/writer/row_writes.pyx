@@ -66,6 +66,12 @@ cdef Writer* writer_create() noexcept nogil:
         output_init(&writer.deferred, 0)
         output_init(&writer.answer, 0)
         output_init(&writer.scratch, 0)
+        output_init(&writer.values.records, 0)
+        output_init(&writer.values.record, 0)
+        output_init(&writer.values.old_entries, 0)
+        output_init(&writer.values.new_entries, 0)
+        output_init(&writer.values.work, 0)
+        output_init(&writer.values.order, 0)
         output_init(&writer.unique.aside_ids, 0)
         output_init(&writer.unique.rules, 0)
         output_init(&writer.unique.value, 0)
@@ -83,6 +89,12 @@ cdef void writer_destroy(Writer* writer) noexcept nogil:
         output_release(&writer.deferred)
         output_release(&writer.answer)
         output_release(&writer.scratch)
+        output_release(&writer.values.records)
+        output_release(&writer.values.record)
+        output_release(&writer.values.old_entries)
+        output_release(&writer.values.new_entries)
+        output_release(&writer.values.work)
+        output_release(&writer.values.order)
         output_release(&writer.unique.aside_ids)
         output_release(&writer.unique.rules)
         output_release(&writer.unique.value)
@@ -132,6 +144,8 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
         writer.collections[index].dirty = False
         writer.collections[index].key_size = 0
     writer.next_collection = 0
+    writer.values.presence = TREE_UNKNOWN
+    writer.values.collection = 0
     writer.known_count = 0
     writer.known_dirty = False
     cdef int code = state_read(&writer.tables, &writer.state)

@@ -11,13 +11,16 @@ from pynori_core.base cimport (
     E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, error_set, output_append, output_byte, output_clear,
 )
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, CommandFailure, DocumentTables, Item, identifier_key,
-    item_decode,
+    ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, CommandFailure, DocumentTables, Item, Text,
+    identifier_key, item_decode,
 )
 from pynori_core.encoding cimport (
     BLITTABLE_NULL, BlittableValue, blittable_count, blittable_string, json_write, json_write_string,
 )
-from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_next, table_find, tree_get64
+from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, table_find, tree_get64
+from pynori_core.values cimport (
+    Entry, IndexedVersion, IndexRecord, entries_read, entry_document, entry_key, stay_within, value_key_size,
+)
 
 cdef enum:
     REFUSAL_UNIQUE = 14                # ErrorDetail.offset of an E_INVALID; `refusal_name` lists all refusals
@@ -42,28 +45,44 @@ cdef int document_find(DocumentTables* tables, const uint8_t* key, size_t key_si
     return E_NOT_FOUND if code == OK and item.header.kind != ITEM_DOCUMENT else code
 
 
-cdef inline int entry_document(DocumentTables* tables, const Cursor* entry, Item* item) noexcept nogil:
-    if not VALUE_KEY_SIZE < entry.key_size <= sizeof(EntryKey):
-        return E_NOT_FOUND
-    return document_find(tables, entry.key + VALUE_KEY_SIZE, entry.key_size - VALUE_KEY_SIZE, item)
+cdef int value_key_read(Writer* writer, const BlittableValue* rule, uint32_t collection, Text body,
+                        Text* key) noexcept nogil:
+    """Find the beginning of all entries that have the value of a document. E_NOT_FOUND: the rule has no index."""
+    cdef ValueState* values = &writer.values
+    cdef const IndexRecord* index
+    cdef const Entry* entry
+    cdef Text no_id = Text(body.data, 0)
+    cdef size_t offset = 0
+    cdef int code = records_load(writer, collection) if collection else E_NOT_FOUND
+    while code == OK and offset < values.records.size:
+        index = <const IndexRecord*>(values.records.data + offset)
+        offset += index.size
+        if index.rule_id == rule_id_of(rule):
+            code = entries_read(&values.new_entries, index, IndexedVersion(body, no_id, 0), no_id, &values.work)
+            entry = <const Entry*>values.new_entries.data
+            if code == OK:
+                key[0] = Text(entry_key(entry), value_key_size(entry.key_size, 0))
+            return code
+    return code or E_NOT_FOUND
 
 
-cdef int owners_find(Writer* writer, const BlittableValue* rule, uint32_t collection, uint64_t taker_etag,
+cdef int owners_find(Writer* writer, const BlittableValue* rule, uint32_t collection, Text body, uint64_t taker_etag,
                      Owners* owners) noexcept nogil:
     """Find the owners of `writer.unique.value`, other than the document that takes it. Stop at an expired one."""
-    cdef EntryKey key
     cdef Cursor cursor
     cdef Item item
+    cdef Text key
     owners.live_count = 0
     owners.expired_key_size = 0
-    entry_key_start(&key, rule, &writer.unique.value)
-    cdef int code = seek_within(&cursor, &writer.tables.database, &key, VALUE_KEY_SIZE)
+    cdef int code = value_key_read(writer, rule, collection, body, &key)
+    if code == OK:
+        cursor_init(&cursor, &writer.values.tree)
+        code = stay_within(cursor_seek(&cursor, key.data, key.size), &cursor, key.data, key.size)
     while code == OK and owners.live_count < 2 and owners.expired_key_size == 0:
         code = entry_document(&writer.tables, &cursor, &item)
-        if code == OK and item.etag != taker_etag and item.header.collection == collection:
+        if code == OK and item.etag != taker_etag:
             code = owner_count(writer, rule, &item, owners)
-        if code == OK or code == E_NOT_FOUND:
-            code = stay_within(cursor_next(&cursor), &cursor, &key, VALUE_KEY_SIZE)
+        code = code or stay_within(cursor_next(&cursor), &cursor, key.data, key.size)
     return OK if code == E_NOT_FOUND else code
 
 
@@ -130,7 +149,8 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
             return unique_refuse(&rule, &document, NULL, results, failure)
         if is_set_aside(writer, rule_id_of(&rule)):
             return refuse_unbuilt(writer, &rule, failure)
-        code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection, item.etag, &owners)
+        code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection,
+                                                          Text(item.body, item.body_size), item.etag, &owners)
         if code != OK:
             return code
         if owners.live_count == 0 and is_suspended(&rule):

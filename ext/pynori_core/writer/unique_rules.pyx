@@ -1,4 +1,4 @@
-"""Makes the writer *adopt* unique rules: it stores them, drops the entries of other rules, and adds the missing ones.
+"""Makes the writer *adopt* unique rules: it stores them, drops the indexes of other rules, and builds the missing ones.
 
 **Invariant:** no batch is executed until the rules that were given before it are adopted. The merger sees to that with
 transactions of their own, each of which does one bounded step. A step finds its place in the tables, so a crash loses
@@ -11,26 +11,29 @@ every new value, while all other writes go on.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport (
-    E_NOT_FOUND, OK, ErrorDetail, atomic_load_pointer, load32, load64, output_append, output_clear,
+from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, atomic_load_pointer, load32, output_append, output_clear
+from pynori_core.documents cimport ID_KEY_SIZE_MAX, Text, collection_find, monotonic_ns
+from pynori_core.encoding cimport (
+    BlittableValue, blittable_count, blittable_get, blittable_property, blittable_validate,
 )
-from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ITEM_DOCUMENT, Item, collection_find, identifier_key, monotonic_ns, tables_set,
-)
-from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_property, blittable_validate
-from pynori_core.storage cimport PAGE_SIZE, Env
 from pynori_core.trees cimport (
-    PUT_UPSERT, Cursor, Value, cursor_init, cursor_seek, set_next, tree_delete, tree_get, tree_put,
+    KEY_SIZE_MAX, PUT_UPSERT, Cursor, Value, cursor_init, cursor_seek, tree_delete, tree_get, tree_put,
+)
+from pynori_core.values cimport (
+    INDEX_BUILT, INDEX_DROPPING, EntryValue, IndexRecord, Keyed, KeyList, RecordWalk, entry_add, index_define,
+    index_drop_step, key_list_count, key_list_init, key_list_release, key_list_sort, output_text, record_read,
+    record_write, records_first, records_next, rule_columns_append, run_extend, stay_within,
 )
 
 cdef enum:
-    ADOPTION_CHANGES_MAX = 262144      # documents that one step reads, or entries that it drops
-    ADOPTION_BYTES_MAX = 67108864      # of the pages that one step changes
+    ADOPTION_CHANGES_MAX = 131072      # documents that one step reads, or entries that it drops
     ADOPTION_PAUSE_FACTOR = 100        # so that steps which keep failing take a hundredth of the writer's time
     UPKEEP_ID = 0                      # in place of a rule's id, for storing the rules and dropping entries
 
 cdef const char* UNIQUE_RULES_KEY = b"unique"
 cdef size_t UNIQUE_RULES_KEY_SIZE = 6
+cdef const char* FORMER_ENTRIES_PREFIX = b"unique/"  # of the keys with which 0.4.0 enforced its rules
+cdef size_t FORMER_ENTRIES_PREFIX_SIZE = 7
 
 
 cdef inline bint unique_is_adopted(Writer* writer) noexcept nogil:
@@ -47,8 +50,8 @@ cdef int unique_adopt_step(Writer* writer, uint32_t* change_count) noexcept nogi
     writer.unique.step_rule_id = UPKEEP_ID
     cdef int code = rules_take(writer, <const uint8_t*>given, change_count)
     if code == OK and not is_set_aside(writer, UPKEEP_ID):
-        code = orphans_drop(writer, change_count)
-    return code or entries_complete(writer, change_count)
+        code = former_entries_drop(writer, change_count) or orphaned_index_drop(writer, change_count)
+    return code or indexes_complete(writer, change_count)
 
 
 cdef bint unique_set_aside(Writer* writer, const ErrorDetail* cause, uint64_t wasted_ns) noexcept nogil:
@@ -66,11 +69,6 @@ cdef void unique_retry_if_due(Writer* writer) noexcept nogil:
     if monotonic_ns() >= writer.unique.retry_ns:
         writer.unique.wants_retry = True
         writer.unique.is_adopted = False
-
-
-cdef inline bint step_has_room(Writer* writer, uint32_t change_count) noexcept nogil:
-    cdef uint64_t page_count = (<Env*>writer_txn(writer).env).writer.touched_pages
-    return change_count == 0 or (change_count < ADOPTION_CHANGES_MAX and page_count * PAGE_SIZE < ADOPTION_BYTES_MAX)
 
 
 cdef int rules_take(Writer* writer, const uint8_t* given, uint32_t* change_count) noexcept nogil:
@@ -99,109 +97,126 @@ cdef int rules_take(Writer* writer, const uint8_t* given, uint32_t* change_count
                     PUT_UPSERT)
 
 
-cdef bint has_rule(Writer* writer, uint64_t rule_id) noexcept nogil:
-    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
-    cdef BlittableValue rules, rule
-    cdef const uint8_t* name
-    cdef size_t name_size
-    cdef uint32_t collection_index = 0
+cdef bint is_among_rules(const BlittableValue* rules, uint64_t rule_id) noexcept nogil:
+    cdef BlittableValue rule
     cdef uint32_t index
-    while blittable_property(&all_rules, collection_index, &name, &name_size, &rules) == OK:
-        collection_index += 1
-        for index in range(blittable_count(&rules)):
-            rule = element_of(&rules, index)
-            if rule_id_of(&rule) == rule_id:
-                return True
+    for index in range(blittable_count(rules)):
+        rule = element_of(rules, index)
+        if rule_id_of(&rule) == rule_id:
+            return True
     return False
 
 
-cdef int orphans_drop(Writer* writer, uint32_t* change_count) noexcept nogil:
-    """Delete the keys of removed rules. A position goes before its entries, so it never promises too much."""
-    cdef EntryKey key
+cdef bint has_rule(Writer* writer, uint64_t rule_id) noexcept nogil:
+    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
+    cdef BlittableValue rules
+    cdef Text name
+    cdef uint32_t index = 0
+    while blittable_property(&all_rules, index, &name.data, &name.size, &rules) == OK:
+        if is_among_rules(&rules, rule_id):
+            return True
+        index += 1
+    return False
+
+
+cdef int former_entries_drop(Writer* writer, uint32_t* change_count) noexcept nogil:
+    cdef const uint8_t* prefix = <const uint8_t*>FORMER_ENTRIES_PREFIX
+    cdef uint8_t key[KEY_SIZE_MAX]
     cdef Cursor cursor
-    cdef size_t size = UNIQUE_PREFIX_SIZE
     cdef int code = OK
-    memcpy(key.prefix, b"unique/", UNIQUE_PREFIX_SIZE)
-    while code == OK and step_has_room(writer, change_count[0]):
+    while code == OK and change_count[0] < ADOPTION_CHANGES_MAX:
         cursor_init(&cursor, &writer.tables.database)
-        code = stay_within(cursor_seek(&cursor, &key, size), &cursor, &key, UNIQUE_PREFIX_SIZE)
-        if code != OK:
-            break
-        size = cursor.key_size
-        if not RULE_KEY_SIZE <= size <= sizeof(EntryKey) or (size > RULE_KEY_SIZE
-                                                             and cursor.key[RULE_KEY_SIZE] > ENTRY_MARK):
-            return broken(writer, b"a malformed key of a unique rule")
-        memcpy(&key, cursor.key, size)
-        if has_rule(writer, key.rule_id):
-            key.kind = ENTRY_MARK + 1      # after all keys of this rule
-            size = KIND_KEY_SIZE
-        else:
-            code = tree_delete(&writer.tables.database, &key, size)
+        code = cursor_seek(&cursor, prefix, FORMER_ENTRIES_PREFIX_SIZE)
+        code = stay_within(code, &cursor, prefix, FORMER_ENTRIES_PREFIX_SIZE)
+        if code == OK:
+            memcpy(key, cursor.key, cursor.key_size)
+            code = tree_delete(&writer.tables.database, key, cursor.key_size)
             change_count[0] += 1
     return OK if code == E_NOT_FOUND else code
 
 
-cdef int entries_complete(Writer* writer, uint32_t* change_count) noexcept nogil:
+cdef bint is_orphan(Writer* writer, const RecordWalk* walk) noexcept nogil:
+    """Return whether an index has belonged to a rule that is gone."""
+    cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
+    cdef BlittableValue rules = root_of(NULL, 0)
+    if walk.record.rule_id == 0:
+        return False
+    blittable_get(&all_rules, <const char*>walk.collection_key.data, walk.collection_key.size, &rules)
+    return walk.record.state == INDEX_DROPPING or not is_among_rules(&rules, walk.record.rule_id)
+
+
+cdef int orphaned_index_drop(Writer* writer, uint32_t* change_count) noexcept nogil:
+    """Delete some entries of the first index whose rule is gone."""
+    cdef Text all_collections = Text(NULL, 0)
+    cdef Output* record = &writer.values.record
+    cdef uint8_t key[KEY_SIZE_MAX]
+    cdef RecordWalk walk
+    cdef int code = values_tree_open(writer) or records_first(&walk, &writer.values.tree, all_collections)
+    while code == OK and not is_orphan(writer, &walk):
+        code = records_next(&walk, all_collections)
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    change_count[0] += 1
+    memcpy(key, walk.collection_key.data, walk.collection_key.size)
+    output_clear(record)
+    output_append(record, walk.record, walk.record.size)
+    return record.failure or index_drop_step(&writer.values.tree, Text(&key[0], walk.collection_key.size),
+                                             <IndexRecord*>record.data, ADOPTION_CHANGES_MAX)
+
+
+cdef int indexes_complete(Writer* writer, uint32_t* change_count) noexcept nogil:
+    """Go on with the first rule whose index is not built, unless the step has changed something else."""
     cdef BlittableValue all_rules = root_of(writer.unique.rules.data, writer.unique.rules.size)
     cdef BlittableValue rules, rule
-    cdef const uint8_t* name
-    cdef size_t name_size
+    cdef Text collection_key
     cdef uint32_t collection_index = 0
-    cdef uint32_t collection = 0
     cdef uint32_t index
-    cdef int code
-    while blittable_property(&all_rules, collection_index, &name, &name_size, &rules) == OK:
+    cdef int code = OK
+    while blittable_property(&all_rules, collection_index, &collection_key.data, &collection_key.size, &rules) == OK:
         collection_index += 1
-        code = collection_find(&writer.tables, name, min(name_size, <size_t>ID_KEY_SIZE_MAX), &collection)
-        if code == E_NOT_FOUND:
-            continue
+        collection_key.size = min(collection_key.size, <size_t>ID_KEY_SIZE_MAX)
         for index in range(blittable_count(&rules)):
             rule = element_of(&rules, index)
             if code == OK and change_count[0] == 0 and not is_set_aside(writer, rule_id_of(&rule)):
                 writer.unique.step_rule_id = rule_id_of(&rule)
-                code = rule_catch_up(writer, &rule, collection, change_count)
-        if code != OK:
-            return code
-    return OK
+                code = rule_build_step(writer, &rule, collection_key, change_count)
+    return code
 
 
-cdef int rule_position_read(Writer* writer, const BlittableValue* rule, uint64_t* etag) noexcept nogil:
-    cdef EntryKey key
-    cdef Value stored
-    entry_key_start(&key, rule, NULL)
-    cdef int code = tree_get(&writer.tables.database, &key, RULE_KEY_SIZE, &stored)
-    etag[0] = load64(stored.data) if code == OK and stored.size == sizeof(uint64_t) else 0
-    return OK if code == E_NOT_FOUND else code
-
-
-cdef int rule_catch_up(Writer* writer, const BlittableValue* rule, uint32_t collection,
-                       uint32_t* change_count) noexcept nogil:
-    """Add the entries of the next documents after the position of a rule."""
-    cdef uint64_t position
-    cdef int code = rule_position_read(writer, rule, &position)
-    cdef uint64_t reached = position
-    cdef uint64_t etag = 0
-    while code == OK and step_has_room(writer, change_count[0]):
-        code = set_next(&writer.tables.items, tables_set(collection, ITEM_DOCUMENT), reached + 1, &etag)
-        if code == OK:
-            code = entry_add_for_row(writer, rule, etag)
-            reached = etag
-            change_count[0] += 1
-    if code != OK and code != E_NOT_FOUND:
+cdef int rule_build_step(Writer* writer, const BlittableValue* rule, Text collection_key,
+                         uint32_t* change_count) noexcept nogil:
+    cdef ValueState* values = &writer.values
+    cdef int code = values_tree_create(writer)
+    code = code or record_read(&values.tree, collection_key, 0, rule_id_of(rule), &values.record)
+    if code == E_NOT_FOUND:
+        output_clear(&values.work)
+        rule_columns_append(&values.work, rule)
+        code = values.work.failure or index_define(&values.tree, collection_key, output_text(&values.work),
+                                                   rule_id_of(rule), &values.record)
+    cdef IndexRecord* index = <IndexRecord*>values.record.data
+    if code != OK or index.state == INDEX_BUILT:
         return code
-    return OK if reached == position else rule_position_write(&writer.tables.database, rule, reached)
+    change_count[0] += 1
+    return index_catch_up(writer, index, collection_key) or record_write(&values.tree, collection_key, index)
 
 
-cdef int entry_add_for_row(Writer* writer, const BlittableValue* rule, uint64_t etag) noexcept nogil:
-    cdef Output* value = &writer.unique.value
-    cdef BlittableValue document
-    cdef bint is_shared
-    cdef Item item
-    cdef int code = version_row(writer, etag, &item)
-    if code != OK:
-        return code
-    document = root_of(item.body, item.body_size)
-    if unique_value_read(rule, &document, value) != HOLDS_VALUE or value.failure != OK:
-        return value.failure
-    cdef size_t key_size = identifier_key(item.id, item.header.id_size, writer.key)
-    return entry_add(&writer.tables.database, rule, value, writer.key, key_size, &is_shared)
+cdef int index_catch_up(Writer* writer, IndexRecord* index, Text collection_key) noexcept nogil:
+    """Add the entries of the next documents after the position of an index."""
+    cdef uint32_t collection = 0
+    cdef bint is_shared = False
+    cdef const Keyed* entry
+    cdef KeyList run
+    cdef size_t position
+    key_list_init(&run)
+    cdef int code = collection_find(&writer.tables, collection_key.data, collection_key.size, &collection)
+    code = code or run_extend(&run, &writer.tables, collection, index, ADOPTION_CHANGES_MAX)
+    if code == E_NOT_FOUND:
+        index.state = INDEX_BUILT
+        code = OK
+    code = code or key_list_sort(&run)
+    for position in range(key_list_count(&run)):
+        entry = <const Keyed*>run.items.data + position
+        code = code or entry_add(&writer.values.tree, index, Text(entry.key, entry.key_size),
+                                 EntryValue(entry.id_size, <uint8_t>entry.flags), &is_shared)
+    key_list_release(&run)
+    return code

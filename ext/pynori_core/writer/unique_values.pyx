@@ -2,27 +2,25 @@
 
 A rule is an object of the binary document that `pynori/documents/unique_rules.py` encodes. Numbers are equal if they
 are the same number, so 1 equals 1.0. A document has no value if one of the rule's fields is missing or null.
-The hash of these bytes is stored, so they are part of the format (`pynori/documents/TABLES.md`).
+Documents with equal values have equal keys in the index of the rule, but not the reverse.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memset
 
-from pynori_core.base cimport OK, Output, output_append, output_byte, output_clear, output_reserve
-from pynori_core.conditions cimport element_of, is_digit, iso_ticks, member_of
+from pynori_core.base cimport Output, output_append, output_byte, output_clear, output_reserve
+from pynori_core.conditions cimport element_of, iso_ticks, member_of
 from pynori_core.documents cimport identifier_key
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE, BlittableValue,
-    blittable_count, blittable_get, blittable_is_number, blittable_string, json_write,
+    blittable_count, blittable_get, blittable_is_number, blittable_string,
 )
+from pynori_core.values cimport digits_append
 
 cdef enum Holding:                     # what a document has in the fields of a rule
     HOLDS_NOTHING
     HOLDS_VALUE
     HOLDS_CONTAINER                    # a list or an object, which no rule compares
-
-cdef enum:
-    EXPONENT_MAX = 1000000000          # digits that would take an exponent beyond it are not read
 
 
 cdef BlittableValue value_at(const BlittableValue* document, const BlittableValue* path) noexcept nogil:
@@ -56,51 +54,6 @@ cdef bint has_expired(const BlittableValue* document, uint64_t now) noexcept nog
 
 # ---- values
 
-cdef int64_t exponent_read(const uint8_t* text, const uint8_t* end) noexcept nogil:
-    cdef int64_t exponent = 0
-    cdef bint is_negative = False
-    while text < end and exponent < EXPONENT_MAX:
-        if is_digit(text[0]):
-            exponent = exponent * 10 + text[0] - c'0'
-        elif text[0] == c'-':
-            is_negative = True
-        text += 1
-    return -exponent if is_negative else exponent
-
-
-cdef void number_append(Output* output, const BlittableValue* number) noexcept nogil:
-    """Append the digits without zeros at either end, the exponent and the sign. For zero, append nothing."""
-    cdef size_t start = output.size
-    cdef size_t read = start
-    cdef size_t written = start
-    cdef int64_t exponent = 0
-    cdef bint is_fraction = False
-    cdef bint is_negative
-    cdef uint8_t character
-    json_write(output, number)
-    if output.failure != OK:
-        return
-    is_negative = output.data[start] == c'-'
-    while read < output.size and output.data[read] not in b"eE":
-        character = output.data[read]
-        read += 1
-        if character == c'.':
-            is_fraction = True
-        elif is_digit(character):
-            exponent -= is_fraction
-            if character != c'0' or written > start:
-                output.data[written] = character
-                written += 1
-    exponent += exponent_read(output.data + read, output.data + output.size)
-    while written > start and output.data[written - 1] == c'0':
-        written -= 1
-        exponent += 1
-    output.size = written
-    if written > start:
-        output_append(output, &exponent, sizeof(int64_t))
-        output_byte(output, <uint8_t>is_negative)
-
-
 cdef void string_append(Output* output, const BlittableValue* string, bint ignores_case) noexcept nogil:
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
@@ -125,7 +78,7 @@ cdef void scalar_append(Output* output, const BlittableValue* value, bint ignore
         string_append(output, value, ignores_case)
     elif blittable_is_number(value):
         output_byte(output, c'n')
-        number_append(output, value)
+        digits_append(output, value)
     else:
         output_byte(output, c't' if value.type == BLITTABLE_TRUE else c'f')
     size = <uint32_t>(output.size - start)

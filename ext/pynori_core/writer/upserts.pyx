@@ -5,7 +5,8 @@ from libc.string cimport memset
 
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, Output, error_set, output_append, output_clear
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_PUT, Batch, Command, CommandFailure, CommandHeader, Item, ResultHeader, command_decode,
+    COMMAND_CHECK, COMMAND_PUT, Batch, Command, CommandFailure, CommandHeader, Item, ResultHeader, Text,
+    command_decode,
 )
 from pynori_core.encoding cimport BLITTABLE_TRUE, BlittableValue, blittable_count, json_write
 
@@ -59,6 +60,7 @@ cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const 
     """Refuse a put unless its document owns the value, or else nobody does and the put need not replace an owner."""
     cdef BlittableValue rule = member_of(condition, b"Rule")
     cdef BlittableValue document = root_of(command.body, command.header.body_size)
+    cdef Text body = Text(command.body, command.header.body_size)
     cdef bint replaces = member_of(condition, b"Replaces").type == BLITTABLE_TRUE
     cdef uint32_t collection = 0
     cdef Subject subject
@@ -79,7 +81,7 @@ cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const 
         return refuse_outdated(failure)
     while code == OK:                      # once more after each expired owner
         unique_value_read(&rule, &document, &writer.unique.value)
-        code = writer.unique.value.failure or owners_find(writer, &rule, collection, stored.etag, &owners)
+        code = writer.unique.value.failure or owners_find(writer, &rule, collection, body, stored.etag, &owners)
         if code == OK and owners.expired_key_size == 0:
             return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
         code = code or expired_delete(writer, owners.expired_key, owners.expired_key_size)

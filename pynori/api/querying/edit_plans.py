@@ -45,7 +45,7 @@ from pynori.api.querying.conditions import (
 from pynori.api.querying.fields import Field, Removal
 from pynori.api.querying.functions import Length, Substring, TimePart
 from pynori.api.querying.paths import FieldPath, Reading
-from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, ClaimKey, FilterPlan, Plan, Tree
+from pynori.documents.edits import PLAN_SIZE_BYTES_MAX, FilterPlan, Plan, Tree
 from pynori.documents.scan_plans import TIME_PARTS
 from pynori.runtime.time.builtin import Builtin
 
@@ -96,14 +96,6 @@ def _field(path: FieldPath, reading: str) -> Tree:
 
 def _reading_of(kind: Any) -> str:
     return "float" if kind is float else "decimal" if kind is Decimal else "json"
-
-
-def claim_key(path: FieldPath, is_descending: bool) -> ClaimKey:
-    kind = shapes.sole(_single_field(path).kind)
-    is_time = kind in (Builtin.DATE, Builtin.DATETIME)
-    if not is_time and shapes.origin_of(kind) not in _PLAIN_TYPES:
-        raise NeedsClient
-    return ClaimKey([step.name for step in path.steps], "time" if is_time else _reading_of(kind), is_descending)
 
 
 # ---- conditions
@@ -177,11 +169,11 @@ def _range_tree(condition: Range, kind: Any) -> Tree:
     if kind in (Any, Builtin.DATE, Builtin.DATETIME) and all(
         type(end) in (Builtin.DATE, Builtin.DATETIME) for _, end in ends
     ):
-        return "and", *((sign, _field(condition.path, "time"), _ticks(end)) for sign, end in ends)
+        return "and", *((sign, _field(condition.path, "time"), ticks_of(end)) for sign, end in ends)
     return "and", *((sign, _field(condition.path, _reading_of(kind)), _operand(kind, end)) for sign, end in ends)
 
 
-def _ticks(moment: date) -> int:
+def ticks_of(moment: date) -> int:
     microseconds: int = (comparable(moment) - _FIRST_TICK) // timedelta(microseconds=1)
     return microseconds * _TICKS_PER_MICROSECOND
 

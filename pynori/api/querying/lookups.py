@@ -62,11 +62,6 @@ class Lookup(msgspec.Struct, frozen=True):
         return answer.total_results < self.take
 
 
-def filtered_ids_text(collection: str, clause: Clause) -> str:
-    """Return the text of a query for ids, whose filter gets its plan later."""
-    return _query_text(collection, clause.text, len(clause.values), _FILTER + SELECT_IDS)[0]
-
-
 @lru_cache(4 * NAMES_CACHED)
 def _query_text(
     collection: str, condition: str, value_count: int, rest: str, index: str = ""

@@ -1,10 +1,11 @@
 """Finds the documents for which a condition holds. Reads do that, and writes that the writer cannot carry out.
 
-A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Where that bound may be
-loose, the query has a *filter*, by which the engine drops those for which the condition is false. The others are read
-as objects, and the condition is tested on them in Python. Those that pass are the *matches*. Parts of the condition
-that are RQL cannot be tested in Python, so the index *confirms* them. A read makes all these requests within
-`at_one_moment`. A write does not, because it expects the versions that it has tested.
+Most pages and counts come from a find (`finding.py`). For any other, a query with the condition's upper bound
+(`bounds.py`) gets the *candidates* from an index. Where that bound may be loose, the query has a *filter*, by which the
+engine drops those for which the condition is false. The others are read as objects, and the condition is tested on them
+in Python. Those that pass are the *matches*. Parts of the condition that are RQL cannot be tested in Python, so the
+index *confirms* them. A read makes all these requests within `at_one_moment`. A write does not, because it expects the
+versions that it has tested.
 
 Three kinds of documents have no object to test:
 
@@ -20,9 +21,10 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
+from functools import cached_property
 from itertools import chain, compress, islice, repeat
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -37,9 +39,10 @@ from pynori.api.names import folded, quoted
 from pynori.api.options import Options
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.bound_patterns import cached_bounds
-from pynori.api.querying.bounds import bounds_of
+from pynori.api.querying.bounds import Bounds, bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.edit_plans import filter_plan
+from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rows import Row, read_records
@@ -51,6 +54,9 @@ from pynori.documents.wire import SCAN_NEVER
 from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
+
+if TYPE_CHECKING:
+    from pynori.api.querying.ordering import SortKey
 
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
@@ -99,10 +105,6 @@ class Matching[T]:
         self._last_query = _NO_QUERY
         self.documents = documents
         self.condition = condition
-        bounds = bounds_of(condition, cached_bounds)
-        self.upper = bounds.upper
-        self._lower = bounds.lower
-        self._is_reliable = bounds.is_reliable
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
         self.has_rejected = False  # Whether some candidate has turned out not to match.
@@ -123,6 +125,26 @@ class Matching[T]:
         self._delay = _NO_DELAY  # as `Connected.snapshot_delay`, of this read
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
+        self._findings: dict[tuple[SortKey, ...], Finding[T] | None] = {}
+
+    @cached_property
+    def _bounds(self) -> Bounds:
+        return bounds_of(self.condition, cached_bounds)
+
+    @property
+    def upper(self) -> Clause:
+        return self._bounds.upper
+
+    @property
+    def has_rql(self) -> bool:
+        return bool(self._rql_parts)
+
+    def finding(self, keys: Sequence[SortKey] = ()) -> Finding[T] | None:
+        """Return what finds the matches in the order of some keys, or None if they have to be found through RQL."""
+        keys = tuple(keys)
+        if keys not in self._findings:
+            self._findings[keys] = Finding.of(self, keys)
+        return self._findings[keys]
 
     # ---- requests
 
@@ -216,8 +238,13 @@ class Matching[T]:
         return self._total_of(Lookup(clause, take=0))
 
     def _total_of(self, lookup: Lookup) -> int:
+        return self.total_and_ids(lookup)[0]
+
+    def total_and_ids(self, lookup: Lookup) -> tuple[int, list[str]]:
+        """Return the total of a query, which a transaction then guards, and the ids of its results."""
         answer = self.ask(lookup)
-        return answer.total_results if self.guards is None else self.guards.use_total(self._last_query, answer)
+        total = answer.total_results if self.guards is None else self.guards.use_total(self._last_query, answer)
+        return total, ids_of(answer)
 
     def has_candidate_in(self, clause: Clause) -> bool:
         """Return whether a candidate satisfies a clause. A transaction guards only that, and not their number."""
@@ -230,11 +257,19 @@ class Matching[T]:
         return ids_of(self.ask(Lookup(clause, results=SELECT_IDS)))
 
     def candidate_ids(self) -> list[str]:
+        if (finding := self.finding()) is not None:
+            return ids_of(finding.all_ids())
         return ids_of(self.ask(Lookup(self.upper, results=SELECT_IDS, filter=self.useful_filter())))
 
     def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
         """Return one page of the candidates that a clause finds, without testing them."""
         return self._rows_of(Lookup(clause, order, _include_clause(self._includes), take, skip))
+
+    def found_rows(self, lookup: Lookup) -> list[Row[T]]:
+        """As `rows_in`, for the query of a find."""
+        self.answer = self.ask(replace(lookup, results=_include_clause(self._includes)) if self._includes else lookup)
+        self.included |= self.answer.includes
+        return list(map(Row, repeat(self.documents), self.answer.results))
 
     def _rows_of(self, lookup: Lookup) -> list[Row[T]]:
         self.answer = answer = self.ask(lookup)
@@ -288,9 +323,9 @@ class Matching[T]:
 
         In a transaction, even one that does not match would cause needless conflicts.
         """
-        if self.upper is self._lower:
+        if self.upper is self._bounds.lower:
             return None
-        is_loose = self.upper is ALWAYS or self._lower is NEVER or self.has_rejected
+        is_loose = self.upper is ALWAYS or self._bounds.lower is NEVER or self.has_rejected
         return self.filter_for(self.condition) if is_loose or self.guards is not None else None
 
     def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
@@ -389,9 +424,13 @@ class Matching[T]:
     @property
     def needs_one_query(self) -> bool:
         """Whether `all_matches` applies. One query sees one moment, so it can do without `at_one_moment`."""
-        return not (self._rql_parts or self._includes or self.guards is not None or self.upper is ALWAYS)
+        if self._rql_parts or self._includes or self.guards is not None:
+            return False
+        return self.finding() is not None or self.upper is not ALWAYS
 
     def all_matches(self) -> list[Row[T]]:
+        if (finding := self.finding()) is not None:
+            return finding.page(0, None)
         return self.matches_among(self._rows_of(Lookup(self.upper, filter=self.useful_filter())))
 
     def first_page(self, within: Clause = ALWAYS, order: str = "", wanted: int | None = None) -> Lookup:
@@ -475,7 +514,7 @@ class Matching[T]:
         return self.upper is ALWAYS and not self._has_certain_matches()
 
     def _has_certain_matches(self) -> bool:
-        is_bounded = self._is_reliable and self._lower is not NEVER
+        is_bounded = self._bounds.is_reliable and self._bounds.lower is not NEVER
         return is_bounded and not (self.skips_invalid or self.documents.model.has_tagged_relatives())
 
     def certain(self) -> Clause:
@@ -498,7 +537,7 @@ class Matching[T]:
             until = now + _EXPIRY_MARGIN + 2 * max(self._delay, self.documents.database.snapshot_delay)
             self._known.certain_during = now, until
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(until),)))
-        return all_of(self._lower, *map(negated, doubts))
+        return all_of(self._bounds.lower, *map(negated, doubts))
 
     def is_settled(self) -> bool:
         """Return whether all candidates are certain to match, so that the database can sort, count or sum them by
@@ -512,11 +551,13 @@ class Matching[T]:
     def count(self) -> int:
         """Return the number of matches.
 
-        The index counts the certain ones, and a filter the others. Only those that it leaves undecided are read.
+        Without a find, the index counts the certain ones, and a filter the others. Only undecided ones are read.
         """
         return self.at_one_moment(self._count)
 
     def _count(self) -> int:
+        if (finding := self.finding()) is not None and finding.decides:
+            return finding.count()
         certain = self.certain()
         if certain is self.upper:
             return self.count_in(certain)

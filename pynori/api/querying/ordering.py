@@ -1,6 +1,7 @@
 """Sorts the matches of a condition as Python's `sorted` would sort their objects, and returns one page of them.
 
-The final sort always happens in Python, unless the index is known to be exact (`settled_order`). The aim is to read
+A find does that for most conditions and keys (`finding.py`). This module is for the others, which go through RQL. Their
+final sort always happens in Python, unless the index is known to be exact (`settled_order`). The aim is to read
 little more than the page before that.
 
 An index has the right order for most documents. The exceptions are called *irregular*, such as documents that lack a
@@ -27,6 +28,7 @@ from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.querying import bounds
 from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
 from pynori.api.querying.conditions import AllOf, OpenRange, Range, comparable
+from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
@@ -129,9 +131,13 @@ def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
 
 
 def page[T](matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:
-    """Return up to `limit` matches from `offset` on, in order. Without keys, that is the order of the index."""
+    """Return up to `limit` matches from `offset` on, in order. Without keys, that is the order of their source."""
     if limit == 0:
         return []
+    if (finding := matching.finding(keys)) is not None:
+        is_far = offset >= limits.BY_QUERY_BATCH
+        rows = matching.at_one_moment(partial(_far_page, matching, finding, offset, limit)) if is_far else None
+        return finding.page(offset, limit) if rows is None else rows
     end = None if limit is None else min(offset + limit, EVERYTHING)
     try:
         is_far = offset >= limits.BY_QUERY_BATCH
@@ -145,6 +151,12 @@ def page[T](matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: 
         matching.needs_index = True  # Only an index keeps the order of a tie while its documents change.
         rows = _leading_rows(matching, keys, end)
     return rows[offset:end]
+
+
+def _far_page[T](matching: Matching[T], finding: Finding[T], offset: int, limit: int | None) -> list[Row[T]] | None:
+    """Let the database skip the matches before a page, or return None if it is not certain of all of them."""
+    lookup = finding.settled_page(offset, limit)
+    return None if lookup is None else matching.matches_among(matching.found_rows(lookup))
 
 
 def _leading_rows[T](matching: Matching[T], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:

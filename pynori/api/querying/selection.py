@@ -42,6 +42,7 @@ from pynori.api.querying.conditions import AllOf, Condition, Rql, as_condition, 
 from pynori.api.querying.criteria import Criteria, Scope
 from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.querying.fields import Field, as_field, path_of
+from pynori.api.querying.finding import COUNTED_WITH_PAGE_MAX
 from pynori.api.querying.hybrid import WordSearch, fused_rows
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
@@ -98,13 +99,13 @@ class Match[T](NamedTuple):
 
 
 class _Total(msgspec.Struct, frozen=True):
-    """The number of all matches of a page's query, or that of its candidates if they are too many to read now."""
+    """The number of all matches of a page's query, or about how many candidates a later count has to read."""
 
     number: int
-    is_upper_bound: bool = False
+    is_late: bool = False
 
     def set_in(self, results: Results[Any], matching: Matching[Any]) -> None:
-        if self.is_upper_bound:
+        if self.is_late:
             count = LateCount(matching, self.number)
             results.count_later(count, count.count_ahead)
         else:
@@ -309,10 +310,16 @@ class Selection[T]:
         query = self._query
         if (query.limit is None or page_count < query.limit) and (page_count or not query.offset):
             return _Total(query.offset + page_count)
+        if (finding := matching.finding(query.order)) is not None and finding.total is not None:
+            return _Total(finding.total)
+        if finding is not None and finding.is_total_costly:
+            return _Total(COUNTED_WITH_PAGE_MAX, is_late=True)
+        if finding is not None and finding.decides:
+            return _Total(matching.count())
         certain = matching.certain()
         candidates_to_read = matching.count_in(matching.upper) if certain is NEVER else 0
         if candidates_to_read > limits.BY_QUERY_BATCH:
-            return _Total(candidates_to_read, is_upper_bound=True)
+            return _Total(candidates_to_read, is_late=True)
         return _Total(matching.count())
 
     def __iter__(self) -> Iterator[T]:
@@ -364,7 +371,12 @@ class Selection[T]:
 
         def read() -> tuple[list[Row[T]], Answer, _Total]:
             if not needs_versions and (answer := self._projected_by_index(matching, paths, select)) is not None:
-                return [], answer, _Total(answer.total_results)
+                is_found = matching.finding(self._query.order) is not None
+                return (
+                    [],
+                    answer,
+                    self._total(matching, len(answer.results)) if is_found else _Total(answer.total_results),
+                )
             rows = self._page(matching)
             if model.shapes:
                 texts = [project(model, row, paths) for row in rows]
@@ -423,6 +435,8 @@ class Selection[T]:
     def _ask_for_page(self, matching: Matching[T], select: str, take: int) -> Answer | None:
         """Return the projections of the page, or None if the database might find or sort it differently."""
         query = self._query
+        if (finding := matching.finding(query.order)) is not None:
+            return finding.projected_page(query.offset, query.limit, select)
         try:
             order = ordering.settled_order(matching, query.order)
             return None if order is None else matching.ask(Lookup(matching.upper, order, select, take, query.offset))

@@ -4,32 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 import msgspec
-from pynori_core.plans import Finished
 
 from pynori.documents.database import Batch, CommandResult, Database
-from pynori.documents.editing import Editor, build_batch, outcome_of, raise_refusal
-from pynori.documents.edits import CandidatesStale, Edit, EditDeclined, EditResponse, NothingMatched, Outcome
+from pynori.documents.editing import Candidates, Editor, FindCandidates, build_batch, outcome_of, raise_refusal
+from pynori.documents.edits import Edit, EditDeclined, EditResponse, NothingMatched, Outcome
 from pynori.documents.receipts import Receipt
 from pynori.documents.wire import QUERY_KEY
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, with_recovery
 from pynori.http.handlers import request_ids
-from pynori.http.handlers.queries import pipelines_of, plan_request, with_known_indexes
-from pynori.limits import KIB
-from pynori.queries.candidate_ids import read_candidates
-from pynori.queries.pipeline.cache import NO_FLAGS
-from pynori.queries.pipeline.planned import PlannedQuery
-from pynori.queries.serializable import request_in
-from pynori.runtime.scheduling import gil
+from pynori.limits import KIB, QUERY_LOOP_MS_MAX
+from pynori.queries.threads import TooLongForTheLoop, leave_the_loop
+from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 
 _BODY_SIZE_BYTES_MAX: Final = 256 * KIB  # A larger edit is declined, since the event loop parses it.
-_LOOP_QUERY_SIZE_BYTES_MAX: Final = 16 * KIB
 _decode = msgspec.json.Decoder(Edit).decode
 
 
@@ -38,21 +33,14 @@ class _ServerEditor(Editor):
         self._request = request
         self._receipt = receipt
 
-    async def _run_query(self, body: bytes) -> bytes:
-        server = self._request.server
-        pipelines = pipelines_of(server, self._open())
-        is_cold = pipelines.database.cold_reads.are_likely  # The event loop must not wait for the disk.
-        outcome = None if is_cold else pipelines.try_run(body, NO_FLAGS)
-        if isinstance(outcome, Finished):
-            return outcome.body
-        if outcome is None:
-            query = await gil.run(len(body) > _LOOP_QUERY_SIZE_BYTES_MAX, partial(request_in, body))
-            planned = await plan_request(self._request, query)
-        else:
-            planned = PlannedQuery.of_call(pipelines, outcome)
-            await with_known_indexes(self._request, planned.wait)
-        response, _ = await server.query_threads.answer(planned, partial(read_candidates, planned))
-        return response
+    async def _run_find(self, find: FindCandidates) -> Candidates:
+        database = self._database()
+        job = Job(database.id)
+        run = partial(find, leave_the_loop)
+        if not database.cold_reads.are_likely:  # The event loop must not wait for the disk.
+            with suppress(TooLongForTheLoop):
+                return job.step(run, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
+        return await self._request.server.query_threads.run(run, job)
 
     async def _write(self, batch: Batch) -> Sequence[CommandResult]:
         return await self.submit(batch)
@@ -87,8 +75,6 @@ async def _respond_to_refusal(request: Request, error: BaseException) -> Answer:
     match error:
         case NothingMatched():
             response = EditResponse()
-        case CandidatesStale():
-            response = EditResponse(stale_index=error.message)
         case EditDeclined():
             response = EditResponse(is_declined=True)
         case _:
@@ -104,7 +90,7 @@ def _run(request: Request, database: Database, receipt: Receipt | None) -> Reply
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise InvalidArgument(f"the body must describe an edit: {error}") from None
     editor = _ServerEditor(request, receipt)
-    if edit.query or edit.is_claim or database.cold_reads.are_likely:
+    if edit.find or edit.is_claim or database.cold_reads.are_likely:
         return _read_and_run(editor, database, edit)
     return Deferred(editor.submit(build_batch(edit.collection, bytes(edit.plan), edit.ids)), _render, _refuse)
 

@@ -62,7 +62,7 @@ def _is_short(request: Request) -> bool:
     """Return whether a body that the event loop may parse names all documents that its route reads and writes."""
     with suppress(PynoriError, msgspec.DecodeError, UnicodeError, RecursionError):  # Its handler refuses it.
         if request.route.path == _EDIT_PATH:
-            return not msgspec.json.decode(request.body, type=Edit).query
+            return not msgspec.json.decode(request.body, type=Edit).find
         if request.route.path == _BATCH_PATH:
             batch = classify(parse(request.body))
             return not batch.deletes_prefix and (batch.guards is None or not batch.guards.queries)

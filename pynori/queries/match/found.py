@@ -23,9 +23,10 @@ class Found:
     entries: the index snapshot and the page's entries, if the results need nothing but their documents.
     scan: a scan of exactly the page's documents. Read either this or `rows`, which consumes it.
     candidates: returns the matches in a form that a `filter` can test without creating rows.
+    sort_keys: of a find, returns the key by which each id is sorted.
     """
 
-    __slots__ = ("candidates", "entries", "page", "rows", "scan", "total")
+    __slots__ = ("candidates", "entries", "page", "rows", "scan", "sort_keys", "total")
 
     def __init__(
         self,
@@ -36,6 +37,7 @@ class Found:
         candidates: Callable[[], Candidates] | None = None,
         page: Ids | None = None,
     ) -> None:
+        self.sort_keys: Callable[[], dict[str, bytes]] | None = None
         self.page = page
         self.candidates = candidates
         self.scan = scan

@@ -118,7 +118,8 @@ class Pipelines(QueryRequests):
         self.indexes = indexes
         self.clock = clock
         self.running = running
-        self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet(), Recurrence(clock))
+        recurrence = Recurrence(database.scan_counts)
+        self.index_host = IndexHost(indexes, database, clock, self.block_on, SharedWeakSet(), recurrence)
         self._loop = asyncio.get_running_loop()
         self._lock = threading.Lock()  # guards changes of `cache`, and the pipelines and bindings of its shapes
 

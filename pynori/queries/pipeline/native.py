@@ -8,6 +8,7 @@ else the shape has no native stages, although its pipeline may still match and f
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from pynori_core.plans import NativeStages, NotNative
@@ -15,9 +16,10 @@ from pynori_core.plans import NativeStages, NotNative
 from pynori.limits import QUERY_NATIVE_SIZE_BYTES_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.match.field_filter import FieldFilter
+from pynori.queries.match.finds import find_plan_of
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.pipeline.projection import LENIENT
-from pynori.queries.plan.planner import prefix_of_ids
+from pynori.queries.plan.planner import Access, prefix_of_ids
 from pynori.queries.request import ProjectionBehavior
 from pynori.queries.results.includes import EXTENSION_INCLUDES
 from pynori.queries.results.projection import result_script
@@ -91,13 +93,15 @@ class NativePlanner:
         return stages
 
     def _configure_document_source(self, stages: NativeStages) -> None:
-        """Tell a query without an index which documents to read: by ids, by a prefix of ids, or a whole collection."""
+        """Tell a query without an index which documents to read: by a find, by ids or their prefix, or all."""
         where = self._query.where
         collection = self._shape.plan.collection
         if collection is not None:
             require(collection)
             stages.read_collection(collection)
-        if isinstance(where, In):
+        if self._shape.plan.access is Access.FIND:
+            stages.read_found(partial(find_plan_of, self._query))
+        elif isinstance(where, In):
             stages.read_ids(tuple(slot_of(option) for option in where.options))
         elif isinstance(where, Comparison):
             stages.read_ids((slot_of(where.right),))

@@ -18,11 +18,12 @@ from pynori.queries.completeness import require_all
 from pynori.queries.context import QueryContext
 from pynori.queries.facts import Facts
 from pynori.queries.json_text import encode
+from pynori.queries.match.finds import prepare_indexes
 from pynori.queries.match.index_source import IndexSource
 from pynori.queries.match.open_index import OpenIndex
 from pynori.queries.pipeline.shape import Shape
 from pynori.queries.pipeline.stages import NO_OVERRIDES, Overrides, Pipeline, QueryResponse
-from pynori.queries.plan.planner import Plan, for_request
+from pynori.queries.plan.planner import Access, Plan, for_request
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import new_query_id
@@ -175,6 +176,8 @@ class PlannedQuery:
     def open(self, overrides: Overrides = NO_OVERRIDES) -> QueryContext:
         """Open the snapshots, which the caller must close. On the event loop, raise WouldBlock instead of waiting."""
         database = self._pipelines.database
+        if self.plan.access is Access.FIND and self._kept_documents is None:
+            prepare_indexes(database, self.plan, self.shape.options, self.values)
         moment = self._open_moment()
         documents = (self._pop_kept_documents() or database.snapshot()) if moment is None else moment.documents
         try:

@@ -17,6 +17,7 @@ from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.limits import QUERY_LOOP_MS_MAX
 from pynori.queries import memory
 from pynori.queries.facts import etag_number
+from pynori.queries.match.finds import run_find
 from pynori.queries.match.index_plans import IndexPlans
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.native import DECLINED, is_intersection
@@ -25,7 +26,7 @@ from pynori.queries.pipeline.native import NativePlanner
 from pynori.queries.pipeline.projection import Projection
 from pynori.queries.pipeline.shape import Shape, etag_options_of
 from pynori.queries.pipeline.written import Members, WrittenResponse
-from pynori.queries.plan.planner import way
+from pynori.queries.plan.planner import Access, way
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.by_terms import Finished, RawEntries, through_terms
 from pynori.queries.results.execution import NOTHING_INCLUDED, Execution, ResultStages
@@ -197,6 +198,8 @@ class Pipeline(Locked):
         """
         if context.plan.report is not None:
             return self._execute_report(context, overrides)
+        if context.plan.access is Access.FIND:
+            return self._execution(context, overrides, run_find(context.plan, context.documents, context.values), None)
         if context.view is None:
             found = without_index(context.plan, context.documents, context.plan.matched_page)
             return self._execution(context, overrides, found, None)
@@ -247,7 +250,8 @@ class Pipeline(Locked):
         projector: Projector | None = finished
         highlights: Highlightings | None = None
         if indexed is None:
-            match = partial(without_index, context.plan, context.documents)
+            is_find = context.plan.access is Access.FIND
+            match = None if is_find else partial(without_index, context.plan, context.documents)
         else:
             match = indexed.found if finished is None else None
             context.python_stage_count += not indexed.has_matched_natively

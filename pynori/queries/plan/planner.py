@@ -2,7 +2,8 @@
 
 A query that neither tests nor sorts by fields reads its collection, or all documents, in stored order. One that selects
 only by id looks its documents up directly. Any other query uses an index: the one that it names, or an automatic one.
-requirements.py works out which fields the automatic index needs. A report scans its collection (`queries/reports/`).
+requirements.py works out which fields the automatic index needs. A report scans its collection (`queries/reports/`),
+and a find chooses among its value indexes by itself (`queries/match/finds.py`).
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from pynori.rql.ast import (
     Query,
     SourceKind,
     field_filter_of,
+    find_of,
     is_call,
     is_id,
 )
@@ -52,6 +54,7 @@ class Access(Enum):
     INDEX = "index"
     AUTO_INDEX = "auto index"
     REPORT = "report"
+    FIND = "find"
 
 
 class Paging(Protocol):
@@ -116,6 +119,8 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
         raise InvalidQuery("(Revisions = true) is allowed only in subscriptions")
     if is_report(query):
         return _report_plan(query, page)
+    if find_of(query) is not None:
+        return _find_plan(query, page)
     if source.kind is SourceKind.INDEX and query.group_by:
         raise InvalidQuery("group by is allowed only on a collection. To group in an index, give it a reduce.")
     if request.debug == "entries" and selects_by_terms(query):
@@ -141,6 +146,15 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
         )
     ids = document_ids(query.where, values)
     return Plan(query, Access.IDS, page, collection, ids=ids, reasons=("documents are found by their ids",))
+
+
+def _find_plan(query: Query, page: Page) -> Plan:
+    check_calls(replace(query, where=None))
+    collection = None if query.source.kind is SourceKind.INDEX else _collection(query)
+    is_distinct = query.select is not None and query.select.distinct
+    if not collection or query.group_by or query.order_by or query.filter or is_distinct or selects_by_terms(query):
+        raise InvalidQuery("pynori.find() needs a collection, and allows only select, include, load and limit")
+    return Plan(query, Access.FIND, page, collection, reasons=("the find reads a value index, or scans",))
 
 
 def _report_plan(query: Query, page: Page) -> Plan:
@@ -181,6 +195,8 @@ def way(plan: Plan) -> str:
         return plan.index_name
     if plan.access is Access.AUTO_INDEX:
         return "an automatic index"
+    if plan.access is Access.FIND:
+        return f"find/{plan.collection}"
     return "AllDocs" if plan.collection is None else f"collection/{plan.collection}"
 
 

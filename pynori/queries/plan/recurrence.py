@@ -1,49 +1,32 @@
-"""Counts the scans of a database's queries, in order to tell a question that is asked once from one that recurs."""
+"""Decides when a query that scans has recurred often enough to get an automatic index."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Hashable
+from typing import TYPE_CHECKING, Final
 
 from pynori_core.base import xxh3_64_of
 
 from pynori import limits
 from pynori.runtime.threadsafe.cache import LruCache
-from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
+    from pynori.documents.scan_counts import ScanCounts
     from pynori.indexes.auto import AutoIndexDefinition
     from pynori.queries.plan.planner import Plan
-    from pynori.runtime.time.clock import Clock
 
-COUNTS_KEPT: Final = 4_096
 NEEDS_KEPT: Final = 256
 # This only approximates RQL's lexer. A mistake merges or splits counts, and changes no result.
 _VALUE_OR_SPACE: Final = re.compile(r"""'(?:[^'\\]|\\.)*+'?|"(?:[^"\\]|\\.)*+"?|\$\w+|-?\b\d[\w.]*|\s+""")
 
 
-class ScanCount(NamedTuple):
-    scan_count: int
-    last_scan_s: int  # Unix time
+class Recurrence:
+    """Counts the recent scans for each shape and for each set of fields. Any thread may use it."""
 
-
-class Recurrence(Locked):
-    """The numbers of recent scans, for each shape and for each set of fields. Any thread may use it."""
-
-    def __init__(self, clock: Clock) -> None:
-        super().__init__()
-        self._clock = clock
-        self._counts = LruCache[str, ScanCount](COUNTS_KEPT)  # by a digest that is the same in every process
+    def __init__(self, counts: ScanCounts) -> None:
+        self._counts = counts
         self._widest_needs: LruCache[Hashable, AutoIndexDefinition] = LruCache(NEEDS_KEPT)  # by `_roots_key`
-
-    def counts(self) -> dict[str, ScanCount]:
-        """Return the counts that have not expired."""
-        return {key: count for key, count in self._counts.items() if self._is_recent(count)}
-
-    def restore(self, counts: Mapping[str, ScanCount]) -> None:
-        for key, count in counts.items():
-            self._counts.put(key, count)
 
     def widest_like(self, need: AutoIndexDefinition) -> AutoIndexDefinition:
         """Return a need, or that of a scan which has also read other forms of its fields, such as their lengths.
@@ -55,30 +38,19 @@ class Recurrence(Locked):
 
     def recurs(self, plan: Plan) -> bool:
         """Return whether a query has used up its scans, and is to get an index."""
-        if self._count(_fields_key(plan)) >= limits.QUERY_FIELD_SCANS_MAX:
+        if self._counts.count(_fields_key(plan)) >= limits.QUERY_FIELD_SCANS_MAX:
             return True
-        return self._count(_shape_key(plan)) >= limits.QUERY_SHAPE_SCANS_MAX
+        return self._counts.count(_shape_key(plan)) >= limits.QUERY_SHAPE_SCANS_MAX
 
     def note_scan(self, plan: Plan) -> None:
-        self._add(_fields_key(plan), 1)
-        self._add(_shape_key(plan), 1)
+        self._counts.add(_fields_key(plan), 1)
+        self._counts.add(_shape_key(plan), 1)
         need = _need_of(plan)
         self._widest_needs.put(_roots_key(need), self.widest_like(need))
 
     def note_failure(self, plan: Plan) -> None:
         """Use up the scans of a shape, because one of them has shown that it needs an index."""
-        self._add(_shape_key(plan), limits.QUERY_SHAPE_SCANS_MAX)
-
-    def _is_recent(self, count: ScanCount) -> bool:
-        return count.last_scan_s > self._clock.now().timestamp() - limits.QUERY_SCANS_KEPT_MS / 1_000
-
-    def _count(self, key: str) -> int:
-        count = self._counts.get(key)
-        return count.scan_count if count is not None and self._is_recent(count) else 0
-
-    def _add(self, key: str, count: int) -> None:
-        with self._lock:
-            self._counts.put(key, ScanCount(self._count(key) + count, int(self._clock.now().timestamp())))
+        self._counts.add(_shape_key(plan), limits.QUERY_SHAPE_SCANS_MAX)
 
 
 def _need_of(plan: Plan) -> AutoIndexDefinition:

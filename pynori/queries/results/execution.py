@@ -282,13 +282,6 @@ class Execution:
         rows = self._count_and_yield_passed(chain.from_iterable(self._outcome_batches()))
         return islice((row.id for row in rows), self._page.take)
 
-    def indexed_ids(self) -> list[str]:
-        """Return all of `ids` at once. Those of a stale index may include documents that are gone."""
-        if self._found.entries is None or self._paged_late:
-            return list(self.ids())
-        index, entries = self._found.entries
-        return index.documents(entries)
-
     def _page_results(self) -> Iterator[tuple[Row, bytes]]:
         """Yield each result of the page, with its row.
 

@@ -163,6 +163,7 @@ class Part:
         self._wants_ids = wants_ids
         self._loop = asyncio.get_running_loop()
         self._indexed: ShardQuery | None = None
+        self._find_keys: dict[str, bytes] | None = None  # by id
 
     def open(self) -> tuple[Opening, PartExecution | None]:
         """Find the matches. Returns no execution if the opening has all that the page can need."""
@@ -203,13 +204,16 @@ class Part:
         return self._indexed
 
     def _new_execution(self, context: QueryContext, found: Found, stages: ResultStages) -> PartExecution:
+        self._find_keys = None if found.sort_keys is None else found.sort_keys()
         keeps_results = has_members(context.plan.query, context.options) and not self._wants_ids
         return PartExecution(context, found, stages, self._keys_of, self._load, self._wants_ids, keeps_results)
 
     def _keys_of(self, rows: list[Row]) -> list[bytes]:
-        """Return the sort keys of rows: those of the index, or without an index keys made of their ids."""
+        """Return the sort keys of rows: those of the index or the find, or else keys made of their ids."""
         if self._indexed is not None:
             return self._indexed.sort_keys(Ordered.of([row.entry for row in rows]))
+        if self._find_keys is not None:
+            return [self._find_keys[row.id] for row in rows]
         if self.planned.plan.access is Access.COLLECTION:
             return [b"%04x%b" % (len(row.id), row.id.encode()) for row in rows]  # users/9 before users/10
         return [lower(row.id).encode() for row in rows]

@@ -14,9 +14,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
-import msgspec
 from pynori_core.documents import Batch, key_of, now_ticks
-from pynori_core.writer import CollectionFilter, first_duplicate
+from pynori_core.writer import CollectionFilter
 
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
@@ -24,7 +23,7 @@ from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, i
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
-from pynori.documents.unique_reports import is_built, list_suspects, probe_of
+from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of, rules_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
@@ -166,7 +165,7 @@ class DatabaseUniqueRules(Part):
     @with_our_errors
     def _problem_of(self, rule: UniqueRule) -> Problem | None:
         with closing(self._database.snapshot()) as snapshot:
-            ids = first_duplicate(snapshot, msgspec.json.encode(rule.for_writer()), now_ticks() if self._expires else 0)
+            ids = first_duplicate(snapshot, rule, now_ticks() if self._expires else 0)
         if ids is None:
             return None
         text = f"the rule '{rule.name}' has duplicates, such as the documents '{ids[0]}' and '{ids[1]}'"

@@ -1,4 +1,4 @@
-"""A claim takes the first match also if it needs no query, whatever has changed since the last claim."""
+"""A claim takes the first match, whatever has changed since the last claim or since its own find."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +9,6 @@ import pytest
 
 import pynori
 from pynori.api.querying.matching import Matching
-from pynori.documents import claim_windows
 from pynori.documents.editing import Editor
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
@@ -62,18 +61,29 @@ def test_a_claim_takes_the_first_match_of_a_query(memory, kind, order):
     check_history(memory, kind, order.split(), seed=1)
 
 
-def test_the_check_fails_if_a_window_ignores_changes(memory, monkeypatch):
-    add_to = claim_windows.Window.add_to
-    monkeypatch.setattr(claim_windows.Window, "add_to", lambda window, plan: add_to(window._replace(etag=2**40), plan))
-    with pytest.raises(AssertionError, match="step"):
-        check_history(memory, Job, ["-priority", "serial"], seed=1)
+@pytest.mark.parametrize(("new_rank", "claimed_rank", "find_count"), [(0, 0, 2), (5, 2, 1)])
+def test_a_later_candidate_is_taken_only_if_no_new_match_precedes_it(
+    memory, monkeypatch, new_rank, claimed_rank, find_count
+):
+    jobs = memory.collection("Jobs")
+    first, *_ = jobs.put_many({"state": "new", "rank": rank} for rank in (1, 2, 3))
+    attempts = []
+    edit = Editor._edit
+
+    def edit_after_a_rival(*arguments):
+        attempts.append(arguments)
+        if len(attempts) == 1:
+            jobs.put({"state": "new", "rank": new_rank})
+            jobs.put({"state": "taken", "rank": 1}, id=first)
+        return edit(*arguments)
+
+    monkeypatch.setattr(Editor, "_edit", edit_after_a_rival)
+    claimed = jobs.where(jobs.fields.state == "new").order_by(jobs.fields.rank).claim(state="running")
+    assert (claimed["rank"], len(attempts)) == (claimed_rank, find_count)
 
 
 @pytest.mark.parametrize("kind", [dict, Job])
-def test_the_usual_work_on_a_queue_needs_few_queries(url, requests_of, monkeypatch, kind):
-    queries = []
-    find = Editor._find
-    monkeypatch.setattr(Editor, "_find", lambda *arguments: queries.append(arguments) or find(*arguments))
+def test_the_usual_work_on_a_queue_needs_one_request_and_no_index_of_rql(url, requests_of, kind):
     with pynori.open(url) as db:
         jobs = db.collection(kind, "Jobs")
         new_jobs = ({"state": "new", "priority": 0, "created": START + timedelta(n), "serial": n} for n in range(200))
@@ -85,7 +95,7 @@ def test_the_usual_work_on_a_queue_needs_few_queries(url, requests_of, monkeypat
             assert waiting.claim(state="running").id == id and sent == ["bulk_docs/edit"]
             jobs.put(job)
             jobs.delete(id)
-    assert 2 <= len(queries) <= 6
+        assert not db.indexes()
 
 
 def test_workers_claim_by_timestamp_strings_in_order(db):

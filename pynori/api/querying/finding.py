@@ -1,0 +1,180 @@
+"""Reads the matches of a condition by a find, which the database runs on one snapshot (`documents/finds.py`).
+
+The database tests, sorts and counts the documents, apart from those that it returns as uncertain. The client tests
+each object that it receives, and asks for a longer page if too few of them match.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from pynori.api.edit_types import NeedsClient
+from pynori.api.names import folded
+from pynori.api.querying.conditions import AllOf, Condition, IdAmong
+from pynori.api.querying.edit_plans import ticks_of
+from pynori.api.querying.find_plans import encode_plan, find_plan, scans_always
+from pynori.api.querying.lookups import SELECT_IDS, Lookup
+from pynori.api.querying.rows import Row, read_records
+from pynori.api.querying.rql import ALWAYS, Clause
+from pynori.api.results import Answer
+from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
+from pynori.documents.finds import ALL_MATCHES, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
+from pynori.runtime.time.clock import SystemClock
+
+if TYPE_CHECKING:
+    from pynori.api.querying.matching import Matching
+    from pynori.api.querying.ordering import SortKey
+
+COUNTED_WITH_PAGE_MAX: Final = (
+    1_024  # candidates after a page. If there are more, its total is counted when it is used.
+)
+_CONDITION: Final = f"{FIND_FUNCTION}({{}})"
+_PLAN_OPTIONS_SIZE_BYTES: Final = 128  # that a request adds to a plan, such as the size of its page
+_PAGE_GROWTH: Final = 4
+_EXPIRY_MARGIN: Final = timedelta(seconds=2)  # within which a find usually gets its snapshot
+
+
+class Finding[T]:
+    """The finds of one operation."""
+
+    __slots__ = ("_horizon", "_keys", "_margin", "_matching", "_plan_json", "is_total_costly", "total")
+
+    def __init__(self, matching: Matching[T], plan_json: bytes, keys: Sequence[SortKey]) -> None:
+        self._matching = matching
+        self._plan_json = plan_json
+        self._keys = keys
+        self._margin = _EXPIRY_MARGIN
+        self._horizon: datetime | None = None  # of the last request
+        self.total: int | None = None  # the number of all matches, if the last page has shown it
+        self.is_total_costly = False  # That page has tried to count them, and given up.
+
+    @classmethod
+    def of(cls, matching: Matching[T], keys: Sequence[SortKey] = ()) -> Finding[T] | None:
+        """Return None if the matches have to be found through RQL, or need no finding at all."""
+        documents = matching.documents
+        model = documents.model
+        condition = matching.condition
+        if documents.name[:1] in ("", "@") or len(model.shapes) > 1 or model.is_tagged or model.relatives():
+            return None
+        if (
+            matching.has_rql
+            or named_ids(condition) is not None
+            or (not keys and isinstance(condition, AllOf) and not condition.operands)
+        ):
+            return None
+        try:
+            plan = find_plan(documents.root, condition, keys)
+            plan_json = encode_plan(plan)
+        except NeedsClient:
+            return None
+        if len(plan_json) > PLAN_SIZE_BYTES_MAX - _PLAN_OPTIONS_SIZE_BYTES or (
+            scans_always(plan) and matching.upper is not ALWAYS
+        ):
+            return None
+        return cls(matching, plan_json, keys)
+
+    @property
+    def decides(self) -> bool:
+        """Whether the client would accept each match that the database is certain of."""
+        return not (self._matching.skips_invalid or self._matching.needs_known_class)
+
+    def _clause(self, mode: FindMode, take: int = 0, count_max: int = 0) -> Clause:
+        """Only a request whose certain matches are not all read needs to say which of them cannot have expired."""
+        self._horizon = None
+        if (count_max or mode is not FindMode.PAGE) and self._matching.documents.database.is_known_to_expire:
+            # It is rounded, so that a repeated query may be answered from a cache.
+            self._horizon = (SystemClock().now() + self._margin).replace(microsecond=0)
+        horizon = 0 if self._horizon is None else ticks_of(self._horizon)
+        return Clause(_CONDITION, (with_page(self._plan_json, take, mode, count_max, horizon).decode(),))
+
+    def _has_passed_horizon(self) -> bool:
+        """Return whether a certain match of the last response may have expired, and if so allow the next more time."""
+        if self._horizon is None or SystemClock().now() <= self._horizon:
+            return False
+        self._margin = 2 * (self._margin + (SystemClock().now() - self._horizon))
+        return True
+
+    def page(self, offset: int, limit: int | None) -> list[Row[T]]:
+        """Return up to `limit` matches from `offset` on, in order."""
+        matching = self._matching
+        end = ALL_MATCHES if limit is None else min(offset + limit, ALL_MATCHES)
+        # In a transaction, a total that nobody has asked for would cause needless conflicts.
+        counts = matching.wants_total and end < ALL_MATCHES and matching.guards is None and self.decides
+        count_max = COUNTED_WITH_PAGE_MAX if counts else 0
+        take = end
+        while True:
+            rows = matching.found_rows(Lookup(self._clause(FindMode.PAGE, take, count_max)))
+            total = matching.answer.total_results
+            matches = matching.matches_among(rows)
+            rejected_count = len(rows) - len(matches)
+            # Each shard returns a page, so one of them may have lost all the rejected rows.
+            if len(rows) < take or take - rejected_count >= end or take == ALL_MATCHES:
+                break
+            take = min(_PAGE_GROWTH * (end + rejected_count), ALL_MATCHES)
+        self._note_total(total, count_max, rejected_count)
+        return self._sorted(matches)[offset:end]
+
+    def _sorted(self, rows: list[Row[T]]) -> list[Row[T]]:
+        """Give the rows that the database could not sort their places."""
+        if len(rows) < 2 or not self._keys:
+            return rows
+        read_records(rows)
+        rows = sorted(rows, key=_rank_of_id)
+        for key in reversed(self._keys):
+            rows = key.sort(rows)
+        return rows
+
+    def count(self) -> int:
+        """Return the number of matches. Call it within `at_one_moment`, and only if it `decides`."""
+        matching = self._matching
+        while True:
+            total, uncertain_ids = matching.total_and_ids(Lookup(self._clause(FindMode.COUNT), results=SELECT_IDS))
+            if not self._has_passed_horizon():
+                return total - len(uncertain_ids) + sum(1 for _ in matching.loaded(uncertain_ids))
+
+    def settled_page(self, offset: int, limit: int | None) -> Lookup | None:
+        """Return the query whose results are exactly a page of the matches, or None if the client has to see some.
+
+        Call it within `at_one_moment`. It also sets `total`.
+        """
+        end = ALL_MATCHES if limit is None else min(offset + limit, ALL_MATCHES)
+        if not self.decides:
+            return None
+        page = Lookup(self._clause(FindMode.PAGE, end), take=end - offset, skip=offset)
+        count_max = COUNTED_WITH_PAGE_MAX if self._matching.guards is None else 0
+        doubts = self._matching.ask(Lookup(self._clause(FindMode.DOUBTS, end, count_max), results=SELECT_IDS, take=1))
+        if doubts.results or self._has_passed_horizon():
+            return None
+        self._note_total(doubts.total_results, count_max, 0)
+        return page
+
+    def projected_page(self, offset: int, limit: int | None, select: str) -> Answer | None:
+        """As `settled_page`, but return the results of a `select` clause."""
+        page = self.settled_page(offset, limit)
+        return None if page is None else self._matching.ask(replace(page, results=select))
+
+    def _note_total(self, total: int, count_max: int, rejected_count: int) -> None:
+        is_counted = count_max > 0 and total < UNCOUNTED and not self._has_passed_horizon()
+        self.total = total - rejected_count if is_counted else None
+        self.is_total_costly = count_max > 0 and not is_counted
+
+    def all_ids(self) -> Answer:
+        """Return the ids of all candidates, which include the uncertain ones."""
+        return self._matching.ask(Lookup(self._clause(FindMode.PAGE, ALL_MATCHES), results=SELECT_IDS))
+
+
+def named_ids(condition: Condition) -> list[str] | None:
+    """Return some ids among which are all matches of a condition, if it names them. Those of a dict may be its own."""
+    required = condition.operands if isinstance(condition, AllOf) else (condition,)
+    named = (part for part in required if isinstance(part, IdAmong) and part.path.root is not Any)
+    return next((sorted(part.ids) for part in named), None)
+
+
+def _rank_of_id(row: Row[Any]) -> tuple[int, str]:
+    """Return the key by which the database breaks ties."""
+    key = folded(row.id)
+    return len(key.encode()), key

@@ -1,0 +1,196 @@
+"""Runs finds, and decides which value indexes one instance of a database has for them (`ext/pynori_core/values/`).
+
+A find that no index serves well *wishes* for one, and the third such wish is granted. The find that would otherwise
+scan builds the index, in short batches between which other writes go on. Other finds scan meanwhile. No result depends
+on any of this, so an index that cannot be written, as on a full disk, is simply done without.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from enum import IntEnum
+from typing import Final, NamedTuple, Protocol
+
+from pynori_core.base import EngineError, xxh3_64_of
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+from pynori_core.encoding import Document
+from pynori_core.values import Find, Run, define_batch, drop_batch, hour_now, stored_indexes, touch_batch
+
+from pynori import limits
+from pynori.documents.scan_counts import ScanCounts
+from pynori.errors import DiskFull, InvalidQuery, Overloaded, PynoriError, Unavailable, with_our_errors
+from pynori.runtime.scheduling import jobs
+
+_HOUR_S: Final = 3_600
+_REPLACEABLE_AFTER_HOURS: Final = 3  # A use is recorded at most every two hours.
+
+
+class IndexState(IntEnum):
+    BUILDING = 0
+    BUILT = 1
+    DROPPING = 2
+
+
+class StoredIndex(NamedTuple):
+    collection_key: bytes
+    number: int
+    columns: bytes
+    state: int  # an IndexState
+    rule_id: int  # of the unique rule that it enforces, or 0
+    used_hour: int
+
+
+class IndexedDatabase(Protocol):
+    scan_counts: ScanCounts
+
+    def snapshot(self) -> DocumentSnapshot: ...
+    def execute(self, batch: Batch) -> list[CommandResult]: ...
+
+
+def parse_plan(text: str | bytes) -> Document:
+    """Return the plan of a find as the engine reads it. Raises InvalidQuery."""
+    try:
+        return Document.from_json(text)
+    except (EngineError, TypeError, UnicodeError) as error:
+        raise InvalidQuery(f"the plan of a find must be a JSON object: {error}") from None
+
+
+def begin_find(snapshot: DocumentSnapshot, collection_key: bytes, plan: Document) -> Find:
+    """Choose the indexes of a find. Raises InvalidQuery."""
+    try:
+        return Find(snapshot, collection_key, plan)
+    except ValueError:
+        raise InvalidQuery("the plan of a find is malformed") from None
+
+
+def finish_find(find: Find) -> Find:
+    """Run a find to its end, unless the job of this thread is cancelled or out of time."""
+    while find.step():
+        jobs.check()
+    return find
+
+
+class ValueIndexes:
+    """The automatic value indexes of a database. Any thread may use it, and one at a time changes them."""
+
+    def __init__(self, database: IndexedDatabase, is_read_only: bool) -> None:
+        self._database = database
+        self._is_read_only = is_read_only
+        self._changing = threading.Lock()
+        self._dropping: asyncio.Task[None] | None = None
+
+    @with_our_errors
+    def stored(self, collection_key: bytes = b"") -> list[StoredIndex]:
+        """Return all indexes, or those of one collection, including those of unique rules."""
+        with closing(self._database.snapshot()) as snapshot:
+            return list(map(StoredIndex._make, stored_indexes(snapshot, collection_key)))
+
+    def prepare(
+        self, collection_key: bytes, plan: Document, scans_first: bool, before_blocking: Callable[[], None]
+    ) -> None:
+        """Do what a find asks of the indexes. `before_blocking` is called first if that is anything, and may raise.
+
+        The caller must hold no snapshot, which could keep a checkpoint and thus the writer waiting.
+        """
+        with closing(self._database.snapshot()) as snapshot:
+            find = begin_find(snapshot, collection_key, plan)
+        if self._is_read_only or not (find.wanted_columns or find.idle_number):
+            return
+        before_blocking()
+        if find.idle_number:
+            self._try_change(lambda: self._note_use(collection_key, find.idle_number))
+        if find.wanted_columns:
+            self._try_change(lambda: self._wish(collection_key, find.wanted_columns, scans_first))
+
+    def start(self) -> None:
+        """Begin to drop the indexes that no find uses. Call this and `stop` on the database's event loop."""
+        if not self._is_read_only:
+            self._dropping = asyncio.get_running_loop().create_task(self._drop_periodically(), name="value indexes")
+
+    async def stop(self) -> None:
+        if self._dropping is not None:
+            self._dropping.cancel()
+            await asyncio.wait({self._dropping})
+            self._dropping = None
+
+    async def _drop_periodically(self) -> None:
+        await asyncio.sleep(limits.VALUE_INDEX_UNUSED_HOURS * _HOUR_S)  # Time in which it was closed does not count.
+        while True:
+            with suppress(PynoriError):  # A database reports its own failure.
+                await asyncio.to_thread(self.drop_unused)
+            await asyncio.sleep(_HOUR_S)
+
+    def drop_unused(self) -> None:
+        """Drop the automatic indexes that no find has used for long. This blocks."""
+        self._try_change(lambda: self._drop_all(self._unused_at(hour_now())))
+
+    def _try_change(self, change: Callable[[], None]) -> None:
+        """Make a change, unless another thread is making one or the database takes none at present."""
+        if not self._changing.acquire(blocking=False):
+            return
+        try:
+            with suppress(DiskFull, Overloaded, Unavailable):
+                change()
+        finally:
+            self._changing.release()
+
+    def _note_use(self, collection_key: bytes, number: int) -> None:
+        """Record a use. A program that is seldom run drops an index only once it has used others without it."""
+        last_hour = max((index.used_hour for index in self.stored() if not index.rule_id), default=0)
+        self._database.execute(touch_batch(collection_key, number, hour_now()))
+        self._drop_all(self._unused_at(min(last_hour, hour_now())))
+
+    def _unused_at(self, hour: int) -> list[StoredIndex]:
+        oldest_hour = hour - limits.VALUE_INDEX_UNUSED_HOURS
+        automatic = (index for index in self.stored() if not index.rule_id)
+        return [index for index in automatic if index.used_hour < oldest_hour or index.state == IndexState.DROPPING]
+
+    def _wish(self, collection_key: bytes, columns: bytes, scans_first: bool) -> None:
+        if (index := self._stored_with(collection_key, columns)) is None:
+            wish = f"{xxh3_64_of(collection_key + b' ' + columns):016x}"
+            if scans_first and self._database.scan_counts.count(wish) < limits.QUERY_SHAPE_SCANS_MAX:
+                self._database.scan_counts.add(wish, 1)
+                return
+            if not self._make_room(collection_key):
+                return
+            self._database.execute(define_batch(collection_key, columns))
+            index = self._stored_with(collection_key, columns)
+        if index is not None and index.state == IndexState.BUILDING:
+            self._extend(index)
+
+    def _stored_with(self, collection_key: bytes, columns: bytes) -> StoredIndex | None:
+        automatic = (index for index in self.stored(collection_key) if not index.rule_id)
+        return next(
+            (index for index in automatic if index.columns == columns and index.state != IndexState.DROPPING), None
+        )
+
+    def _make_room(self, collection_key: bytes) -> bool:
+        """Return whether a collection may get another index. One that is in use is not replaced."""
+        automatic = [index for index in self.stored(collection_key) if not index.rule_id]
+        if len(automatic) < limits.VALUE_INDEXES_MAX:
+            return True
+        oldest = min(automatic, key=lambda index: (index.state != IndexState.DROPPING, index.used_hour))
+        if oldest.state != IndexState.DROPPING and oldest.used_hour > hour_now() - _REPLACEABLE_AFTER_HOURS:
+            return False
+        self._drop_all([oldest])
+        return True
+
+    @with_our_errors
+    def _extend(self, index: StoredIndex) -> None:
+        """Give an index the entries of one run of documents, which for most collections is all of them."""
+        run = Run(index.collection_key, index.number)
+        with closing(self._database.snapshot()) as snapshot:
+            while run.extend(snapshot):
+                jobs.check()
+        while (batch := run.next_batch()) is not None:
+            self._database.execute(batch)
+            jobs.check()
+
+    def _drop_all(self, indexes: list[StoredIndex]) -> None:
+        for index in indexes:
+            while any(stored.number == index.number for stored in self.stored(index.collection_key)):
+                self._database.execute(drop_batch(index.collection_key, index.number))
+                jobs.check()
