@@ -11,7 +11,7 @@ names one as its whole condition: `from Orders where pynori.find($plan)`. The pa
 
 A result is *uncertain* if only the application's class or clock can say whether it matches, or where it is sorted.
 Results are sorted by the plan's order, and then by the length and the letters of their ids. Those that cannot be sorted
-come first, and do not count towards `take`. Archived documents never match.
+come first, and do not count towards `take`.
 """
 
 from __future__ import annotations
@@ -70,6 +70,7 @@ class FindPlan(msgspec.Struct, rename="pascal", omit_defaults=True):
     where: Tree = None  # a condition as in `edits.py`, unless the branches say all
     type: Tree = None  # that a document must have for `where` to be decided; None for dicts
     order: Sequence[Tree] = ()  # columns
+    takes_archived: bool = False  # Otherwise an archived document never matches.
 
 
 def with_page(

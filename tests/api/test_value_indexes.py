@@ -1,9 +1,12 @@
 """A value index is only a faster way to the result of a scan, whatever is written and however far it is built."""
 
+import json
 import multiprocessing
 import os
 import random
 import signal
+import subprocess
+import sys
 import threading
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -339,3 +342,26 @@ def test_a_malformed_plan_is_refused(db, plan):
     db.collection("Rows").put({"n": 1})
     with pytest.raises(InvalidQuery, match="plan of a find"):
         db.query("from Rows where pynori.find($plan)", plan=plan)
+
+
+@pytest.mark.parametrize("count", [4, 1_500])
+def test_an_edit_takes_the_archived_documents_that_a_read_returns(tmp_path, count):
+    rows = [
+        {"n": n, "@metadata": {"@id": f"rows/{n}", "@collection": "Rows", "@archived": True, "@flags": "Archived"}}
+        for n in range(2)
+    ]
+    source = tmp_path / "rows.jsonl"
+    source.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    command = [sys.executable, "-m", "pynori", "import", source, "--folder", tmp_path / "data", "--create"]
+    subprocess.run(command, check=True, capture_output=True)
+    with pynori.open(tmp_path / "data") as db:
+        rows = db.collection("Rows")
+        rows.put_many({"n": n} for n in range(2, count))
+        R = rows.fields
+        for selection, expected in [
+            (rows.where(R.n >= 0), count - 2),
+            (rows.where(R.id == "rows/1"), 1),
+            (rows.where(), count),
+        ]:
+            assert (selection.count(), selection.update(seen=True)) == (expected, expected)
+        assert (rows.where().delete(), len(rows)) == (count, 0)

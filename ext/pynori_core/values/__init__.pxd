@@ -162,6 +162,7 @@ cdef struct FindPlan:
     BlittableValue where
     BlittableValue type
     bint is_exact                      # The branches are the whole condition, and there is no `where`.
+    bint takes_archived
     Branch* branches
     size_t branch_count
     Text order                         # columns

@@ -44,8 +44,6 @@ class Find:
     def idle_number(self) -> int:
         """The number of an index that it uses and whose last recorded use is not recent, or 0."""
     @property
-    def scans(self) -> bool: ...
-    @property
     def total(self) -> int: ...
     def step(self) -> bool:
         """Do a bounded amount of work, and return whether to call this again."""

@@ -239,12 +239,11 @@ cdef void leaf_count(Finder* finder) noexcept nogil:
 
 cdef inline bint is_covered(const FindPlan* plan, const Branch* branch) noexcept nogil:
     """Return whether the ranges of a route are the whole condition."""
-    cdef size_t test_count = branch.route.point_count + (branch.route.range != NULL)
     cdef size_t index
     for index in range(branch.test_count):
-        if branch.tests[index].list_rule == ONLY_ITEMS:
+        if branch.tests[index].list_rule == ONLY_ITEMS or not is_served(&branch.route, &branch.tests[index]):
             return False
-    return plan.is_exact and plan.branch_count == 1 and test_count == branch.test_count
+    return plan.is_exact and plan.branch_count == 1
 
 
 cdef int tie_note(Finder* finder, const Route* route, const Item* item) noexcept nogil:
@@ -312,10 +311,6 @@ cdef class Find:
     @property
     def idle_number(self):
         return self.finder.idle_number
-
-    @property
-    def scans(self):
-        return self.finder.scans
 
     @property
     def total(self):

@@ -8,7 +8,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from pynori_core.base cimport E_INVALID, E_NO_MEMORY, OK, Arena, Output, arena_take, output_clear
 from pynori_core.conditions cimport Evaluation, condition_holds, element_of, iso_ticks, member_of, root_of, type_fits
 from pynori_core.documents cimport ITEM_ARCHIVED, Item, Text
-from pynori_core.encoding cimport BLITTABLE_ARRAY, BlittableValue, blittable_count
+from pynori_core.encoding cimport BLITTABLE_ARRAY, BLITTABLE_TRUE, BlittableValue, blittable_count
 
 cdef enum:
     BRANCHES_MAX = 16
@@ -32,6 +32,7 @@ cdef int plan_read(FindPlan* plan, const BlittableValue* root, Arena* arena, Out
     plan.where = member_of(root, b"Where")
     plan.type = member_of(root, b"Type")
     plan.is_exact = plan.where.type != BLITTABLE_ARRAY
+    plan.takes_archived = member_of(root, b"TakesArchived").type == BLITTABLE_TRUE
     plan.take = <uint64_t>max(member_of(root, b"Take").integer, 0)
     plan.count_max = <uint64_t>max(member_of(root, b"CountMax").integer, 0)
     plan.horizon = member_of(root, b"Horizon").integer
@@ -95,8 +96,8 @@ cdef Placement plan_place(const FindPlan* plan, const BlittableValue* document, 
 cdef Verdict plan_judge(const FindPlan* plan, const Item* item, Output* work) noexcept nogil:
     cdef BlittableValue document = root_of(item.body, item.body_size)
     cdef Text id = Text(item.id, item.header.id_size)
-    cdef bint is_archived = item.header.flags & ITEM_ARCHIVED != 0
-    cdef Placement placement = IS_OUTSIDE if is_archived else plan_place(plan, &document, id, work)
+    cdef bint is_hidden = item.header.flags & ITEM_ARCHIVED != 0 and not plan.takes_archived
+    cdef Placement placement = IS_OUTSIDE if is_hidden else plan_place(plan, &document, id, work)
     cdef Evaluation evaluation
     cdef bint holds, has_zone
     if placement == IS_OUTSIDE:

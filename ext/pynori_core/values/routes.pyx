@@ -14,7 +14,7 @@ from pynori_core.documents cimport ID_KEY_SIZE_MAX, CollectionRecord, Text, coll
 from pynori_core.trees cimport cursor_init, cursor_next, cursor_seek
 
 cdef enum:
-    POINT_RANGES_MAX = 4096            # to which the operands of several columns may multiply
+    RANGES_MAX = 4096                  # to which the operands of several columns may multiply
     UNIQUE_NARROWNESS = 100            # of a route that names a whole value of a unique rule
 
 
@@ -42,11 +42,20 @@ cdef uint64_t point_range_count(const Route* route) noexcept nogil:
     return count
 
 
-cdef inline bint may_add_points(const Route* route, const Test* test) noexcept nogil:
-    if route.point_count == COLUMNS_MAX:
+cdef inline bint may_add(const Route* route, const Test* test) noexcept nogil:
+    """Return whether there is a test, and the ranges of a route stay few with it."""
+    if test == NULL:
         return False
     cdef uint64_t count = point_range_count(route)
-    return count <= 1 or test.interval_count <= 1 or count * test.interval_count <= POINT_RANGES_MAX
+    return count <= 1 or test.interval_count <= 1 or count * test.interval_count <= RANGES_MAX
+
+
+cdef bint is_served(const Route* route, const Test* test) noexcept nogil:
+    cdef int position
+    for position in range(route.point_count):
+        if route.points[position] == test:
+            return True
+    return route.range == test
 
 
 cdef Route route_through(const FindPlan* plan, const Branch* branch, Text columns) noexcept nogil:
@@ -59,8 +68,9 @@ cdef Route route_through(const FindPlan* plan, const Branch* branch, Text column
     while is_column_of(column, columns):
         route.are_descending[route.point_count] = column.is_descending
         test = test_for(branch, column, True)
-        if test == NULL or not may_add_points(&route, test):
-            route.range = test_for(branch, column, False)
+        if route.point_count == COLUMNS_MAX or is_among_points(&route, column) or not may_add(&route, test):
+            test = test_for(branch, column, False)
+            route.range = test if may_add(&route, test) else NULL
             break
         route.points[route.point_count] = test
         route.point_count += 1

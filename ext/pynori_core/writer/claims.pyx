@@ -10,7 +10,7 @@ from libc.stdint cimport uint64_t
 
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_clear
 from pynori_core.conditions cimport Evaluation, condition_holds, give_up, member_of, root_of, type_fits
-from pynori_core.documents cimport ITEM_ARCHIVED, ITEM_DOCUMENT, Item, tables_set
+from pynori_core.documents cimport ITEM_DOCUMENT, Item, tables_set
 from pynori_core.encoding cimport BLITTABLE_OBJECT, BlittableValue
 from pynori_core.trees cimport set_next
 from pynori_core.values cimport columns_append, keys_compare, output_text, sort_key_append
@@ -48,8 +48,6 @@ cdef bint may_precede(Writer* writer, const BlittableValue* plan, Evaluation eva
                       const Item* item) noexcept nogil:
     """Return whether a document may match, and be sorted before the key in `writer.values.old_entries`."""
     cdef Output* key = &writer.values.new_entries
-    if item.header.flags & ITEM_ARCHIVED:
-        return False
     evaluation_turn_to(&evaluation, item)
     if evaluation.has_class and not type_fits(&evaluation, member_of(plan, b"Type"), evaluation.document):
         return True

@@ -9,7 +9,9 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcmp
 
 from pynori_core.base cimport E_INVALID, OK, error_set, likely
-from pynori_core.documents cimport ID_KEY_SIZE_MAX, REFUSAL_SPELLING, Command, CommandFailure, identifier_key
+from pynori_core.documents cimport (
+    ID_KEY_SIZE_MAX, REFUSAL_SPELLING, CollectionRecord, Command, CommandFailure, Text, collection_read, identifier_key,
+)
 
 cdef enum:
     SPELLING_SHOWN_BYTES_MAX = 140     # of the stored id in a message, which has room for ERROR_TEXT_MAX
@@ -24,10 +26,12 @@ cdef int spelling_compare(Writer* writer, const Command* command, Subject* subje
     cdef int code = subject_keep_spelling(writer, subject)
     if code != OK or likely(are_same_text(command.id, given_size, subject.id, subject.id_size)):
         return code
-    cdef WriterCollection* slot = collection_slot(writer, subject.cover.collection, &code)
-    if slot == NULL:
+    cdef CollectionRecord record
+    cdef Text name
+    code = collection_read(&writer.tables, subject.cover.collection, &record, &name.data, &name.size)
+    if code != OK:
         return code
-    cdef size_t slash_count = prefix_slash_count(subject, <const uint8_t*>slot.name, slot.name_size)
+    cdef size_t slash_count = prefix_slash_count(subject, name.data, name.size)
     cdef size_t given_start = offset_after_slashes(command.id, slash_count)
     cdef size_t stored_start = offset_after_slashes(subject.id, slash_count)
     differs[0] = not are_same_text(command.id + given_start, given_size - given_start, subject.id + stored_start,

@@ -86,6 +86,8 @@ def find_plan(root: FieldPath, condition: Condition, keys: Sequence[SortKey]) ->
     order = list(map(_sort_column, keys))
     branches = _branches_of(condition)
     plan = FindPlan([branch.tests for branch in branches], order=order)
+    # As in RQL, where only an index leaves them out.
+    plan.takes_archived = not keys and all(path.is_id for path in tested_paths(condition, root))
     if not all(branch.is_whole for branch in branches):
         plan.where = condition_tree(condition)
         plan.type = None if root.root is Any else _type_of(tuple(tested_paths(condition, root)), root)

@@ -29,9 +29,8 @@ if TYPE_CHECKING:
     from pynori.api.querying.matching import Matching
     from pynori.api.querying.ordering import SortKey
 
-COUNTED_WITH_PAGE_MAX: Final = (
-    1_024  # candidates after a page. If there are more, its total is counted when it is used.
-)
+# Candidates after a page. If there are more, its total is counted when it is used.
+COUNTED_WITH_PAGE_MAX: Final = 1_024
 _CONDITION: Final = f"{FIND_FUNCTION}({{}})"
 _PLAN_OPTIONS_SIZE_BYTES: Final = 128  # that a request adds to a plan, such as the size of its page
 _PAGE_GROWTH: Final = 4
@@ -123,7 +122,7 @@ class Finding[T]:
         if len(rows) < 2 or not self._keys:
             return rows
         read_records(rows)
-        rows = sorted(rows, key=_rank_of_id)
+        rows = sorted(rows, key=lambda row: _rank_of_id(row.id))
         for key in reversed(self._keys):
             rows = key.sort(rows)
         return rows
@@ -171,10 +170,10 @@ def named_ids(condition: Condition) -> list[str] | None:
     """Return some ids among which are all matches of a condition, if it names them. Those of a dict may be its own."""
     required = condition.operands if isinstance(condition, AllOf) else (condition,)
     named = (part for part in required if isinstance(part, IdAmong) and part.path.root is not Any)
-    return next((sorted(part.ids) for part in named), None)
+    return next((sorted(part.ids, key=_rank_of_id) for part in named), None)
 
 
-def _rank_of_id(row: Row[Any]) -> tuple[int, str]:
+def _rank_of_id(id: str) -> tuple[int, str]:
     """Return the key by which the database breaks ties."""
-    key = folded(row.id)
-    return len(key.encode()), key
+    key = folded(id)
+    return len(key.encode(errors="replace")), key

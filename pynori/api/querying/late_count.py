@@ -25,8 +25,8 @@ _is_total_read: LruCache[tuple[Any, str, str], bool] = LruCache(NAMES_CACHED)  #
 
 
 class LateCount:
-    """The total of one query. Calling it returns the number of matches. `candidates` is the index's upper bound
-    for it.
+    """The total of one query. Calling it returns the number of matches. `candidates` says roughly how many documents
+    a count has to look at.
     """
 
     def __init__(self, matching: Matching[Any], candidates: int) -> None:

@@ -421,3 +421,10 @@ def test_id_of_and_key_of_are_inverse(memory: pynori.Database) -> None:
             id = links.id_of(text)
             assert links.key_of(id) == text and not id.endswith(("/", "|"))
         assert links.id_of(links.key_of(f"links/{text}")) == f"links/{text}"
+
+
+def test_a_long_prefix_has_no_case_either(db: pynori.Database) -> None:
+    name = "m" * 65
+    db.put({"n": 1}, id=f"{name.upper()}/a", collection=name)
+    assert db.collection(name).delete("a")
+    assert len(db.collection(name)) == 0
