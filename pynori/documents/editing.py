@@ -28,8 +28,8 @@ from pynori.documents.edits import (
     NothingMatched,
     Outcome,
 )
+from pynori.documents.find_runs import begin_find, finish_find, parse_plan
 from pynori.documents.finds import with_page
-from pynori.documents.value_indexes import begin_find, finish_find, parse_plan
 from pynori.errors import InvalidArgument, InvalidQuery, with_our_errors
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Runs finds, and decides which value indexes one instance of a database has for them (`ext/pynori_core/values/`).
+"""Decides which value indexes one instance of a database has for its finds (`ext/pynori_core/values/`).
 
 A find that no index serves well *wishes* for one, and the third such wish is granted. The find that would otherwise
 scan builds the index, in short batches between which other writes go on. Other finds scan meanwhile. No result depends
@@ -14,14 +14,15 @@ from contextlib import closing, suppress
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol
 
-from pynori_core.base import EngineError, xxh3_64_of
+from pynori_core.base import xxh3_64_of
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 from pynori_core.encoding import Document
-from pynori_core.values import Find, Run, define_batch, drop_batch, hour_now, stored_indexes, touch_batch
+from pynori_core.values import Run, define_batch, drop_batch, hour_now, stored_indexes, touch_batch
 
 from pynori import limits
+from pynori.documents.find_runs import begin_find
 from pynori.documents.scan_counts import ScanCounts
-from pynori.errors import DiskFull, InvalidQuery, Overloaded, PynoriError, Unavailable, with_our_errors
+from pynori.errors import DiskFull, Overloaded, PynoriError, Unavailable, with_our_errors
 from pynori.runtime.scheduling import jobs
 
 _HOUR_S: Final = 3_600
@@ -48,29 +49,6 @@ class IndexedDatabase(Protocol):
 
     def snapshot(self) -> DocumentSnapshot: ...
     def execute(self, batch: Batch) -> list[CommandResult]: ...
-
-
-def parse_plan(text: str | bytes) -> Document:
-    """Return the plan of a find as the engine reads it. Raises InvalidQuery."""
-    try:
-        return Document.from_json(text)
-    except (EngineError, TypeError, UnicodeError) as error:
-        raise InvalidQuery(f"the plan of a find must be a JSON object: {error}") from None
-
-
-def begin_find(snapshot: DocumentSnapshot, collection_key: bytes, plan: Document) -> Find:
-    """Choose the indexes of a find. Raises InvalidQuery."""
-    try:
-        return Find(snapshot, collection_key, plan)
-    except ValueError:
-        raise InvalidQuery("the plan of a find is malformed") from None
-
-
-def finish_find(find: Find) -> Find:
-    """Run a find to its end, unless the job of this thread is cancelled or out of time."""
-    while find.step():
-        jobs.check()
-    return find
 
 
 class ValueIndexes:

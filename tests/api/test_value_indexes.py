@@ -344,6 +344,12 @@ def test_a_malformed_plan_is_refused(db, plan):
         db.query("from Rows where pynori.find($plan)", plan=plan)
 
 
+@dataclass
+class Numbered:
+    n: int
+    id: str | None = None
+
+
 @pytest.mark.parametrize("count", [4, 1_500])
 def test_an_edit_takes_the_archived_documents_that_a_read_returns(tmp_path, count):
     rows = [
@@ -360,8 +366,12 @@ def test_an_edit_takes_the_archived_documents_that_a_read_returns(tmp_path, coun
         R = rows.fields
         for selection, expected in [
             (rows.where(R.n >= 0), count - 2),
-            (rows.where(R.id == "rows/1"), 1),
+            (rows.where(R.n + 1 > 0), count),
             (rows.where(), count),
         ]:
             assert (selection.count(), selection.update(seen=True)) == (expected, expected)
+            assert selection.sum(R.n) == sum(row["n"] for row in selection)
+        typed = db.collection(Numbered, name="Rows")
+        by_key = typed.where(typed.fields.id.startswith("rows/0"))
+        assert (by_key.count(), by_key.max(typed.fields.n), by_key.update(n=5)) == (1, 0, 1)
         assert (rows.where().delete(), len(rows)) == (count, 0)

@@ -24,6 +24,7 @@ from pynori.api.querying.find_plans import encode_plan, find_plan
 from pynori.api.querying.finding import named_ids
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.rql import ALWAYS
 from pynori.documents.edits import CANDIDATES_MAX, Plan
 
 
@@ -76,10 +77,15 @@ class ConditionalEdit:
 
     def _send_find(self, keys: Sequence[SortKey], limit: int, is_claim: bool = False) -> Edited | None:
         try:
-            find = msgspec.Raw(encode_plan(find_plan(self._documents.root, self._condition, keys)))
+            plan = find_plan(self._documents.root, self._condition, keys, self._is_narrowed_by_rql)
+            find = msgspec.Raw(encode_plan(plan))
         except NeedsClient:
             return None
         return self._send(limit, find=find, is_claim=is_claim, scans_first=self._documents.database.options.scan_first)
+
+    def _is_narrowed_by_rql(self) -> bool:
+        documents = self._documents
+        return Matching(documents, self._condition, documents.database.options).upper is not ALWAYS
 
     def _send(self, limit: int, **candidates: Any) -> Edited | None:
         self._plan.limit = limit

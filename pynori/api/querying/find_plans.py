@@ -9,7 +9,7 @@ Each function raises NeedsClient for an expression whose meaning the engine does
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date
 from decimal import Decimal
@@ -79,19 +79,28 @@ class _Branch(NamedTuple):
     is_whole: bool  # The tests are all of its condition.
 
 
-def find_plan(root: FieldPath, condition: Condition, keys: Sequence[SortKey]) -> FindPlan:
+def find_plan(
+    root: FieldPath, condition: Condition, keys: Sequence[SortKey], is_narrowed_by_rql: Callable[[], bool]
+) -> FindPlan:
     """Return the plan that finds the matches of a condition in the order of some keys, without the size of its page."""
     if len(keys) > ORDER_COLUMNS_MAX:
         raise NeedsClient
     order = list(map(_sort_column, keys))
     branches = _branches_of(condition)
     plan = FindPlan([branch.tests for branch in branches], order=order)
-    # As in RQL, where only an index leaves them out.
-    plan.takes_archived = not keys and all(path.is_id for path in tested_paths(condition, root))
     if not all(branch.is_whole for branch in branches):
         plan.where = condition_tree(condition)
         plan.type = None if root.root is Any else _type_of(tuple(tested_paths(condition, root)), root)
+    # As in RQL and in reports, where only a query that needs an index leaves them out.
+    plan.takes_archived = not keys and (
+        _tests_only_keys(condition, root) or (scans_always(plan) and not is_narrowed_by_rql())
+    )
     return plan
+
+
+def _tests_only_keys(condition: Condition, root: FieldPath) -> bool:
+    """Return whether a condition looks at nothing but the ids of documents. The `id` of a dict may be its own."""
+    return all(path.is_id and path.root is not Any for path in tested_paths(condition, root))
 
 
 def scans_always(plan: FindPlan) -> bool:

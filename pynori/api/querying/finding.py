@@ -66,7 +66,7 @@ class Finding[T]:
         ):
             return None
         try:
-            plan = find_plan(documents.root, condition, keys)
+            plan = find_plan(documents.root, condition, keys, lambda: matching.upper is not ALWAYS)
             plan_json = encode_plan(plan)
         except NeedsClient:
             return None

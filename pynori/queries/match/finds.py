@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
-from pynori.documents.value_indexes import begin_find, finish_find, parse_plan
+from pynori.documents.find_runs import begin_find, finish_find, parse_plan
 from pynori.errors import InvalidQuery
 from pynori.queries.match.found import Found
 from pynori.queries.match.rows import Row
