@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.cluster.recovery import member_marks
+from pynori.cluster.recovery import claims, member_marks
 from pynori.cluster.recovery.member_marks import MemberMark, MemberMarks, Sighting
 
 
@@ -48,3 +48,9 @@ def test_a_link_in_the_place_of_the_folder_is_not_followed(folder: Path, tmp_pat
     folder.symlink_to(target)
     assert not MemberMarks(None).hold(mark_of(1))
     assert not list(target.iterdir())
+
+
+@pytest.mark.parametrize(("own_url", "count"), [("http://0.0.0.0:8080", 1), ("http://0.0.0.0:8081", 0)])
+def test_a_server_on_all_addresses_stands_where_a_member_has_run(own_url: str, count: int) -> None:
+    stopped = Sighting(MemberMark(1, "http://db1.example:8080", "folder"), is_running=False)
+    assert len(claims._former_members([stopped], own_url)) == count

@@ -4,7 +4,7 @@ A new database of that name takes over those files, so its other instances have 
 cluster know that even while the nodes with the files are down.
 
 A note is {tag: raft index of the deletion}, and names only nodes of the cluster that have no instance of the database,
-or that have yet to make the files of one which was added later. Such a node puts the kept files aside.
+or that have yet to make the files of one which was added later. Such a node decides what becomes of them.
 The index is negated once the files are *outdated*: a database of that name has gone on without them.
 """
 

@@ -266,7 +266,8 @@ def _find_claimant(sightings: list[Sighting], url: str, own_id: int) -> str:
 
 def _former_members(sightings: list[Sighting], url: str) -> list[MemberMark]:
     """Return the marks of the stopped members that have run at an address."""
-    return [mark for mark, is_running in sightings if not (is_running or mark.is_retired) and _reaches(mark.url, url)]
+    stopped = (mark for mark, is_running in sightings if not (is_running or mark.is_retired))
+    return [mark for mark in stopped if _reaches(mark.url, url, is_on_machine=True)]
 
 
 def _may_run_unseen(peer_url: str, mark: MemberMark) -> bool:
@@ -281,7 +282,7 @@ def _may_run_unseen(peer_url: str, mark: MemberMark) -> bool:
     return is_listened_at(peer.host if is_loopback(peer.host) else "0.0.0.0", peer.port)
 
 
-def _reaches(marked_url: str, own_url: str) -> bool:
+def _reaches(marked_url: str, own_url: str, is_on_machine: bool = False) -> bool:
     """Return whether a call to an address in a mark arrives at the server with `own_url`, however that is spelt."""
     marked = _parse(marked_url)
     own = _parse(own_url)
@@ -290,7 +291,7 @@ def _reaches(marked_url: str, own_url: str) -> bool:
     hosts = {to_lower(marked.host), to_lower(own.host)}
     if len(hosts) == 1 or hosts in ({"localhost", "127.0.0.1"}, {"localhost", "::1"}):
         return True
-    return is_wildcard(own.host) and is_loopback(marked.host)
+    return is_wildcard(own.host) and (is_on_machine or is_loopback(marked.host))
 
 
 def _is_on_loopback(url: str) -> bool:

@@ -146,7 +146,7 @@ def _read_mark(path: Path) -> Sighting | None:
                     return Sighting(mark, is_running=True)
                 if os.fstat(file.fileno()).st_nlink:  # Otherwise the lock has moved to a newer mark.
                     return Sighting(mark, is_running=False)
-    except OSError, ValueError:
+    except OSError, ValueError, msgspec.DecodeError:
         return None
     return Sighting(mark, is_running=True)  # Only a running member keeps replacing its mark.
 

@@ -1,6 +1,6 @@
 """Decides what a new instance does with a folder that already has its name. No other module decides that.
 
-Two rules hold, whoever has added the instance and however the earlier one was removed:
+Two rules hold, whoever has added the instance, once the node has closed an earlier one that was deleted:
 
 1. A folder with acknowledged writes that no remaining instance has is never put aside in silence. These are its
    *unsent writes*, and an instance of the same database merges them.
@@ -8,7 +8,8 @@ Two rules hold, whoever has added the instance and however the earlier one was r
    documents whose deletion no member remembers.
 
 If the node cannot tell which rule applies, or cannot merge, it refuses the instance and leaves the folder as it is.
-Writes count as given up if their whole database was deleted, or if an operator has forced their loss.
+Writes count as given up if their whole database was deleted, or if an operator has forced their loss. A node
+that was removed from its cluster has nothing to compare with: it reuses its folder, or renames it and reports that.
 """
 
 from __future__ import annotations

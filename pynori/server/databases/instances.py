@@ -358,7 +358,8 @@ class Instances:
             Problem(
                 "unsent-writes",
                 f"its deleted instance on node {tag} has writes that the members lack",
-                f"To get them back, run `{format_group_command('add-node', name, tag)}`. Otherwise delete its folder.",
+                "Read them with `pynori export --folder`, or delete its folder. To get them back into the same "
+                f"multi-master database, run `{format_group_command('add-node', name, tag)}`.",
                 database=name,
             )
             for name in sorted(self._with_unsent_writes)
