@@ -425,6 +425,6 @@ def test_id_of_and_key_of_are_inverse(memory: pynori.Database) -> None:
 
 def test_a_long_prefix_has_no_case_either(db: pynori.Database) -> None:
     name = "m" * 65
-    db.put({"n": 1}, id=f"{name.upper()}/a", collection=name)
+    db.put(f"{name.upper()}/a", {"n": 1}, collection=name)
     assert db.collection(name).delete("a")
     assert len(db.collection(name)) == 0
