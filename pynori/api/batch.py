@@ -14,6 +14,7 @@ from typing import Any, Self
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.connected import Connected
 from pynori.api.document import in_collection, members_of
+from pynori.api.keys import number_taken
 from pynori.api.names import folded
 from pynori.api.records import Written, metadata_of
 from pynori.api.unanswered import is_refusal
@@ -35,7 +36,7 @@ class Batch:
         results: The write result of each command, after the commit.
     """
 
-    __slots__ = ("__weakref__", "_is_native", "_transaction", "_write", "chosen_ids", "results")
+    __slots__ = ("__weakref__", "_is_native", "_numbered", "_transaction", "_write", "chosen_ids", "results")
 
     def __init__(self, write: Callable[[Transaction], Sequence[Written]], is_native: bool = False) -> None:
         self._write = write
@@ -43,6 +44,7 @@ class Batch:
         self._is_native = is_native
         self.results: list[Written] = []
         self.chosen_ids: set[str] = set()  # Those of objects with integer keys, which generated numbers must avoid.
+        self._numbered: dict[str, object] = {}  # The objects that have got generated numbers, by lower-case id.
 
     def __repr__(self) -> str:
         return f"Batch({len(self)} commands)"
@@ -54,14 +56,28 @@ class Batch:
         self, id: str, value: Any, *, collection: str | None = None, expected_change_vector: str | None = None
     ) -> None:
         """Add a put to the batch. The arguments are those of `Database.put`."""
-        self._transaction.add(put_command(id, value, collection, expected_change_vector, self._is_native))
+        self.add(put_command(id, value, collection, expected_change_vector, self._is_native), value)
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> None:
         """Add a delete to the batch. The arguments are those of `Database.delete`."""
         self.add(Command(plain_id(id), None, expected_change_vector))
 
-    def add(self, command: Command) -> None:
+    def add(self, command: Command, value: object = None, is_numbered: bool = False) -> None:
+        """Add a delete, or the put of `value`. `is_numbered` says that an integer key was generated for it.
+
+        A program may choose the same number by chance, so the put of another object under it raises AlreadyExists.
+        """
+        if not (is_numbered or self._numbered):
+            self._transaction.add(command)
+            return
+        key = folded(command.id)
+        if command.body is not None and self._numbered.get(key, value) is not value:
+            raise number_taken(command.id)
         self._transaction.add(command)
+        if is_numbered:
+            self._numbered[key] = value
+        elif command.body is None:
+            self._numbered.pop(key, None)
 
     def commit(self) -> list[Written]:
         """Write all commands and return their results. The `with` block calls this. A batch commits only once."""

@@ -342,7 +342,7 @@ class BulkPut:
         keys: list[Any] = [row.key for row in rows]
         kinds = set(map(type, keys))
         model = self._documents.model
-        has_id_field = model.id_attribute is not None or model.numbers_ids
+        has_id_field = model.id_attribute is not None or model.key_type is not None
         if kinds == {type(None)}:
             return _Encoded(bodies, None, has_id_field)
         if has_id_field:

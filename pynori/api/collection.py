@@ -362,7 +362,7 @@ class Collection[T]:
             body = self.documents.body_for(value, members, whole_id)
             command = Command(whole_id, body, expected or "" if is_new else expected, False, is_new)
             if batch is not None:
-                batch.add(command)
+                batch.add(command, value, is_new and self.model.numbers_ids)
                 return whole_id
             try:
                 return database.put(command).id
@@ -411,7 +411,9 @@ class Collection[T]:
         key = self.documents.given_key(value, None)
         prefix = self.documents.prefix
         new_id = ""
-        if self._database.backend.has_one_writer and not running_transactions.get():
+        # The writer would also replace an owner whose key is not an integer, and leave the object without its number.
+        needs_number = key is None and self.model.numbers_ids
+        if self._database.backend.has_one_writer and not running_transactions.get() and not needs_number:
             new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
                 return id
@@ -535,6 +537,7 @@ class Collection[T]:
                 raise self.documents.missing(id)
             return self.documents.object_of(edited.written, edited.json)
         stored = self.documents.required(id)
+        self.documents.require_readable_key(stored)
         if not self.model.shapes and has_long_number(members_of(stored.json), amounts):
             return self._increment_here(id, amounts)
         return self._increment_without_class(stored, numbers)

@@ -322,7 +322,25 @@ class Documents[T]:
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write an id into the field that a value and its `members` have for it, unless that names the id already."""
+        if not self.fits_id_field(id):
+            self._require_replacement(value, members, id)
         self.model.note_id(value, members, id, self.prefix)
+
+    def fits_id_field(self, id: str) -> bool:
+        """Return False if the class has an id field `int | None` or `UUID | None` that cannot hold an id's key."""
+        key_type = self.model.key_type
+        return key_type is None or keys.typed_key_of(key_type, self.prefix, id) is not None
+
+    def _require_replacement(self, value: Any, members: Members, id: str) -> None:
+        """Refuse a put under a key that the id field cannot hold, unless it replaces a document and can be read."""
+        _, name = self.model.id_fields()
+        lacks_number = self.model.numbers_ids and to_json((members or self.model.members(value)).get(name)) == b"null"
+        if lacks_number or self.find(id, is_latest=True) is None:
+            expected = "an integer" if self.model.numbers_ids else "a UUID"
+            raise InvalidArgument(
+                f"the key must be {expected} in its usual form, like the field '{name}', "
+                f"got {keys.key_of(self.prefix, id)!r:.60}"
+            )
 
     def update(
         self,
@@ -404,6 +422,8 @@ class Documents[T]:
         Everything else stays as it is stored. `model` replaces the collection's own.
         """
         model = model or self.model
+        if model is self.model:
+            self.require_readable_key(stored)
         members, metadata = stored_members(stored.json)
         if fields:
             members = model.with_fields(members, fields, stored.id, keeps_items=True)
@@ -424,6 +444,11 @@ class Documents[T]:
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
         return body_of(members | {METADATA: metadata}, stored.collection)
+
+    def require_readable_key(self, stored: Stored) -> None:
+        """Raise DocumentDoesNotFit before an update whose result could not be read because of its key."""
+        if self.model.numbers_ids and not self.fits_id_field(stored.id):
+            self.model.read(stored)
 
     def with_renewed_defaults(self, stored: Stored, body: bytes) -> bytes:
         """Add to a document's new JSON the missing fields whose default differs at each read, such as a UUID.

@@ -75,7 +75,9 @@ def _class_type(shape: Shape, outer: tuple[Shape, ...], id_attribute: str | None
     # A document without an integer id is read with the number in its id, which only the client does.
     numbered = None if outer or (id_field := find_id_field(shape)) is None or not is_numbered(id_field) else id_field
     properties = [
-        (field.name, _type(field.kind, (*outer, shape)), field is not numbered and _may_be_missing(shape, field))
+        (field.name, _type(int, outer), False)
+        if field is numbered
+        else (field.name, _type(field.kind, (*outer, shape)), _may_be_missing(shape, field))
         for field in fields
     ]
     # No value fits an empty choice, so the writer leaves a document that has a former name to the client.

@@ -22,7 +22,7 @@ from uuid import UUID
 
 from pynori.api.names import folded
 from pynori.documents.numbers import id_prefix
-from pynori.errors import InvalidArgument, KeyCollision
+from pynori.errors import AlreadyExists, InvalidArgument, KeyCollision
 
 if TYPE_CHECKING:
     from pynori.api.records import Stored
@@ -33,6 +33,9 @@ Key = str | int | UUID
 _SUFFIX = "/~"
 # A key that looks as if it had the suffix gets it too, or two keys would share an id.
 _NEEDS_SUFFIX = re.compile(r"[/|](?:/~)*\Z")
+_INTEGER = re.compile(r"0|-?[1-9][0-9]*")
+# A UUID finds an id in lower case or in capitals, but not one in mixed case.
+_UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-F]{8}(?:-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
 
 def id_of(prefix: str, key: Key) -> str:
@@ -65,7 +68,15 @@ def key_of(prefix: str, id: str) -> str:
 def number_of(prefix: str, id: str) -> int | None:
     """Return the integer that is the key of an id, or None."""
     key = key_of(prefix, id)
-    return int(key) if key.isascii() and key.isdigit() and str(int(key)) == key else None
+    return int(key) if _INTEGER.fullmatch(key) else None
+
+
+def typed_key_of(key_type: type | None, prefix: str, id: str) -> int | UUID | None:
+    """Return the key of an id as `key_type`, which is `int` or `UUID`, or None if no such value names the id."""
+    if key_type is not UUID:
+        return number_of(prefix, id) if key_type is int else None
+    key = key_of(prefix, id)
+    return UUID(key) if _UUID.fullmatch(key) else None
 
 
 def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
@@ -126,6 +137,14 @@ def collision(stored_id: str) -> KeyCollision:
     """Return the error that the writer would raise for a write under another spelling of this id."""
     return KeyCollision(
         f"the id differs only in case from that of document '{stored_id}'. Use that spelling, or another key."
+    )
+
+
+def number_taken(id: str) -> AlreadyExists:
+    """Return the error for a put that would replace another object of its batch or session, whose id is generated."""
+    return AlreadyExists(
+        f"the id '{id}' was generated for another object, which is not stored yet. "
+        "Put the objects that have their own ids first."
     )
 
 

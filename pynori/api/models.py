@@ -38,15 +38,14 @@ from pynori.api.document import (
     members_of,
     unwritable,
 )
-from pynori.api.keys import Key, is_key_of, number_of
-from pynori.api.mapping import codec, dumpers, loaders, relatives, shapes
+from pynori.api.keys import Key, is_key_of, typed_key_of
+from pynori.api.mapping import codec, dumpers, id_fields, loaders, relatives, shapes
 from pynori.api.mapping.aliases import check_aliases, drop_other_names
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.defaults import set_defaults
 from pynori.api.mapping.given_names import match_keys
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.id_fields import find_id_field, is_numbered, warn_if_hidden, warn_if_misplaced
 from pynori.api.mapping.identities import Baseline, holds_objects
 from pynori.api.mapping.layouts import Layout, layout_of
 from pynori.api.mapping.marks import CLASS, marks_in_root
@@ -85,6 +84,7 @@ class Model[T]:
     id_attribute: str | None = None  # The string field that receives the id of the document.
     has_id = True  # a value may carry its id
     numbers_ids = False  # Its id field is `int | None`, so a generated key is an integer.
+    key_type: type | None = None  # `int` or `UUID` if its id field is that or None, and so receives the key.
 
     def read(self, stored: Stored) -> T:
         """Return the object for a stored document. Raises DocumentDoesNotFit."""
@@ -283,7 +283,7 @@ class Model[T]:
         return True
 
     def note_id(self, value: Any, members: Members, id: str, prefix: str) -> None:
-        """Write an id, or its number, into the field that a value has for it, unless that names the id already."""
+        """Write an id, or its key, into the field that a value has for it, unless that names the id already."""
 
     def read_id(self, stored_key: Any, id: str, prefix: str) -> Key:
         """Return what a string id field has in the object of a document, given the value that is stored for it."""
@@ -328,7 +328,7 @@ class ClassModel(Model[T]):
         self._has_good_aliases = False  # Checked at the first write, because a class with bad aliases may still read.
         self.collection = "And".join(sorted(plural(shape.of.__name__) for shape in self.shapes))
         self.is_passive = all(shape.is_passive for shape in self.shapes)
-        self._id = find_id_field(self.shapes[0])
+        self._id = id_fields.find_id_field(self.shapes[0])
         self.has_id = self._id is not None
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
         # A string field can receive the document's whole id. A number or a UUID is stored as the program has set it.
@@ -336,7 +336,8 @@ class ClassModel(Model[T]):
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
         bare_kinds = list(map(shapes.bare, id_kinds))
         self._id_takes_integers = int in bare_kinds or Any in bare_kinds
-        self.numbers_ids = self._id is not None and is_numbered(self._id)
+        self.key_type = None if self._id is None else id_fields.optional_key_type(self._id)
+        self.numbers_ids = self.key_type is int
         config = getattr(kind, "model_config", {})
         # The class, if it can be loaded from a document's whole JSON because it ignores `@metadata`. Otherwise None.
         self._reads_whole = (
@@ -367,7 +368,7 @@ class ClassModel(Model[T]):
                         if key == (id := stored.id) or is_key_of(id_prefix(stored.collection), key, id):
                             return loaded
                     elif key is not None:
-                        warn_if_misplaced(self._id, loaded, stored)
+                        id_fields.warn_if_misplaced(self._id, loaded, stored)
                         return loaded
         return self._read_members(stored)
 
@@ -383,12 +384,14 @@ class ClassModel(Model[T]):
             members[self._id.name] = key = self.read_id(_decoded(text), stored.id, id_prefix(stored.collection))
             loaded = self._build_object(members, stored.id, what)
             if key == stored.id:
-                warn_if_hidden(self._id, text, stored)
+                id_fields.warn_if_hidden(self._id, text, stored)
             return loaded
-        if self.numbers_ids and text is None:
+        if self.key_type is not None and _decoded(text) is None:
             self.note_id(None, members, stored.id, id_prefix(stored.collection))
         loaded = self._build_object(members, stored.id, what)
-        warn_if_misplaced(self._id, loaded, stored)
+        if self.numbers_ids:
+            id_fields.require_number(self._id, loaded, stored)
+        id_fields.warn_if_misplaced(self._id, loaded, stored)
         return loaded
 
     def read_id(self, stored_key: Any, id: str, prefix: str) -> Key:
@@ -868,12 +871,12 @@ class ClassModel(Model[T]):
         return None if self._id is None or self._id_is_text else getattr(value, self._id.attribute, None)
 
     def has_key_of(self, value: Any, id: str, prefix: str) -> bool:
-        if self._id is None or not (self._id_is_text or self.numbers_ids):
+        if self._id is None or not (self._id_is_text or self.key_type):
             return True
         return is_key_of(prefix, getattr(value, self._id.attribute, None), id)
 
     def note_id(self, value: Any, members: Members, id: str, prefix: str) -> None:
-        key = id if self._id_is_text else number_of(prefix, id) if self.numbers_ids else None
+        key = id if self._id_is_text else typed_key_of(self.key_type, prefix, id)
         if self._id is None or key is None:
             return
         if not is_key_of(prefix, _decoded(members.get(self._id.name)), id):

@@ -35,7 +35,7 @@ from pynori.api.expiries import Expiries
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.inline import NeedsThread, run_inline
-from pynori.api.keys import Key, are_same_ids, collision, is_key_of, is_same_id
+from pynori.api.keys import Key, are_same_ids, collision, is_key_of, is_same_id, number_taken
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
@@ -509,6 +509,7 @@ class Session:
             while self._is_tracked(whole_id):  # The program has chosen it for an object that is not saved yet.
                 whole_id = documents.new_id(whole_id[: whole_id.rfind("/") + 1], self)
         self._require_own_spelling(documents, whole_id)
+        self._refuse_generated_number(whole_id)
         if self._guards_reads:
             self._undo_log.watch(value)
         documents.note_id(value, {}, whole_id)
@@ -534,6 +535,12 @@ class Session:
     def _is_tracked(self, id: str) -> bool:
         """Return whether the session has an object under any spelling of an id."""
         return folded(id) in self._tracked
+
+    def _refuse_generated_number(self, id: str) -> None:
+        """Raise AlreadyExists if an id has the number that was generated for an unsaved object."""
+        tracked = self._tracked.get(folded(id))
+        if tracked and tracked.is_generated and tracked.expected == "" and tracked.collection.model.numbers_ids:
+            raise number_taken(tracked.id)
 
     def _require_own_spelling(self, documents: Documents[Any], id: str) -> None:
         """Raise KeyCollision if the session has an object, or has read a live document, under another spelling."""

@@ -68,7 +68,7 @@ def upsert_in_database(
         return None
     if upserted.kept_json:
         model.note_fixed_id(value, {}, {kept_field: upserted.kept_json.encode()})
-    documents.note_id(value, {}, upserted.id)
+    model.note_id(value, {}, upserted.id, documents.prefix)
     return upserted.id
 
 
@@ -84,6 +84,7 @@ class Upsert:
         self._members = members
         self._unconfirmed: dict[str, str] = {}  # the id and change vector of an owner that may not have the value
         self._has_lost_race = False
+        self._lacks_number = documents.model.numbers_ids and documents.own_key(value) is None
 
     def run(self, put_alone: Callable[[], str]) -> str:
         """Write the value, and return its id. `put_alone` writes it under its own id, or a new one."""
@@ -188,6 +189,8 @@ class Upsert:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""
         model = self._documents.model
         members = dict(self._members)
+        if self._lacks_number:  # An attempt to create a document may have left the number of another id here.
+            members.pop(model.id_fields()[1], None)
         model.note_fixed_id(self._value, members, theirs)
         body = self._documents.body_for(self._value, members, id)
         # The first try passes the version as a separate check, so that the write is also checked against other

@@ -10,7 +10,7 @@ from pynori.api.document import decode
 from pynori.api.mapping.shapes import FieldShape, Shape, bare, sole
 from pynori.api.names import folded
 from pynori.api.records import Stored, metadata_of
-from pynori.errors import InvalidArgument
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 
 ID_FIELDS = ("id", "Id")
@@ -33,6 +33,25 @@ def find_id_field(shape: Shape) -> FieldShape | None:
 def is_numbered(field: FieldShape) -> bool:
     """Return whether an id field is `int | None`, so that it gets a generated number."""
     return sole(field.kind) is int and bare(field.kind) is not int
+
+
+def optional_key_type(field: FieldShape) -> type | None:
+    """Return `int` or `UUID` if an id field is that or None, so that it receives the key of its document."""
+    kind: type = sole(field.kind)
+    return kind if kind in (int, UUID) and bare(field.kind) is not kind else None
+
+
+def require_number(field: FieldShape, value: object, stored: Stored) -> None:
+    """Raise DocumentDoesNotFit if an object was read without a number, since its put would add a second document."""
+    key = value.get(field.name) if isinstance(value, dict) else getattr(value, field.attribute, None)
+    if key is not None or metadata_of(stored.json).is_projection:
+        return
+    refusal = DocumentDoesNotFit(
+        f"the field '{field.attribute}' needs an integer key, got document '{stored.id}'. Declare the field as "
+        "`str | None`, or change the id with step.move() in a migration."
+    )
+    vars(refusal)["document_id"] = stored.id
+    raise refusal
 
 
 def warn_if_hidden(field: FieldShape, text: msgspec.Raw | None, stored: Stored) -> None:

@@ -225,6 +225,8 @@ def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> _UpperAndLow
         return ALWAYS, lower
     absent = missing(path)
     widened = any_of(upper, absent)
+    if path.receives_key:
+        return widened, all_of(lower, negated(absent))
     if verdicts != {True} or path.is_list or path.is_ambiguous:
         return widened, lower
     # Every default matches, so the documents without the field belong to the lower bound too.
@@ -328,8 +330,9 @@ def _is_utf8(*texts: str) -> bool:
 
 
 def missing(path: FieldPath) -> Clause:
-    """Match the documents in which the index has no value for the field."""
-    return Clause(f"(true and not exists({path.text}))", (), 3)
+    """Match the documents in which the index has no value for the field, or a null that stands for the key."""
+    absent = Clause(f"(true and not exists({path.text}))", (), 3)
+    return any_of(absent, Clause(f"{path.text} = null")) if path.receives_key else absent
 
 
 def lacking_required(path: FieldPath) -> Clause:

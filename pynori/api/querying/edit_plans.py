@@ -62,7 +62,7 @@ _FILTER_SIZE_BYTES_MAX: Final = 4_096
 
 def declared_field(path: FieldPath) -> FieldShape:
     """Return the field at the end of a path. For a class, each step must be a field that the class itself declares."""
-    if path.is_id or path.may_be_size or path.reading is not Reading.PLAIN:
+    if path.is_id or path.receives_key or path.may_be_size or path.reading is not Reading.PLAIN:
         raise NeedsClient
     if not path.steps or any(_SPECIAL_NAME.search(step.name) for step in path.steps):
         raise NeedsClient

@@ -30,7 +30,7 @@ import msgspec
 
 from pynori.api.document import METADATA, Document
 from pynori.api.mapping import codec, dumpers, shapes
-from pynori.api.mapping.id_fields import ID_FIELDS, is_numbered
+from pynori.api.mapping.id_fields import ID_FIELDS, optional_key_type
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import no_such_field
@@ -100,6 +100,7 @@ class FieldPath:
     is_fanned_out: bool = False  # it leads through a list, so an object has any number of values
     is_ambiguous: bool = False  # the index also has values under this path that the object does not show
     is_id: bool = False
+    receives_key: bool = False  # It is read with the document's key if it is missing or null.
     has_enum_values: bool = False  # objects have the values of an enumeration, as pydantic's use_enum_values says
     other_names: tuple[str, ...] = ()  # paths in RQL from which the class may take the value instead
     # The values that an object may have at this path if its document lacks it.
@@ -359,7 +360,8 @@ class FieldPath:
         step = step._replace(has_former_names=any(declared.former_names for declared in fields))
         id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
         is_id_field = not self.steps and attribute == id_attribute
-        if is_id_field and is_numbered(field):  # A document without it is read with the number in its id.
+        receives_key = is_id_field and optional_key_type(field) is not None
+        if receives_key:
             fallbacks = [Unforeseen.DERIVED]
         path = self._longer(step, _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
@@ -379,6 +381,7 @@ class FieldPath:
             is_lax=self.is_lax or is_pydantic,
             is_ambiguous=path.is_ambiguous or is_partial,
             is_id=is_id_field and takes_text,
+            receives_key=receives_key,
             other_names=(
                 *self.other_names,
                 *(f"{self.rql}.{name_in_rql(alias)}".lstrip(".") for alias in aliases),
@@ -393,6 +396,7 @@ class FieldPath:
             steps=(*self.steps, step),
             writer=None,
             is_id=False,
+            receives_key=False,
             is_ambiguous=self.is_ambiguous or "." in step.name,
             reading=self.reading if _can_be_named(step.name) else Reading.UNKNOWN,
             fallbacks=(*inherited, *fallbacks),
