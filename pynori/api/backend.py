@@ -72,6 +72,14 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     only_collection: str | None = None  # A delete spares a document of another collection.
 
 
+def _size_of_id(id: str) -> int:
+    """Return the size of an id in bytes. Raises InvalidArgument if it has no form in UTF-8."""
+    try:
+        return len(id.encode())
+    except UnicodeEncodeError:
+        raise InvalidArgument(f"an id must not contain an unpaired surrogate, got {id!r:.60}") from None
+
+
 class Transaction:
     """Commands that are written together. A transaction can be written only once.
 
@@ -108,7 +116,7 @@ class Transaction:
                 _add_native(self._native, command)
             elif not isinstance(command.id, str):
                 raise InvalidArgument(f"an id must be a string, got {command.id!r:.60}")
-            elif (size := len(command.id.encode(errors="replace"))) > limits.ID_SIZE_BYTES_MAX:
+            elif (size := _size_of_id(command.id)) > limits.ID_SIZE_BYTES_MAX:
                 raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
             self.commands.append(command)
             self.size_bytes += len(command.body or b"") + len(command.id)

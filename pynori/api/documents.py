@@ -144,11 +144,13 @@ class Documents[T]:
     def given_key(self, value: Any, key: Key | None) -> Key | None:
         """Return the key that the caller has given, or else the value's own, or None if an id has to be generated."""
         if key is None:
-            key = self.own_key(value)
-        elif not isinstance(key, str) and (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
+            return self.own_key(value)
+        if key == "":
+            raise InvalidArgument("the id must not be empty. Pass None to use the object's own id or a generated one.")
+        if not isinstance(key, str) and (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
             # The object would be read back with its own id, and its next put would replace the document with that id.
             raise InvalidArgument(f"the id must match the object's own id {fixed_key}, got {key}")
-        return None if key == "" else key
+        return key
 
     def own_key(self, value: Any) -> Key | None:
         """Return the key that a value carries, or None if it has none or only the collection's prefix."""

@@ -428,3 +428,23 @@ def test_a_long_prefix_has_no_case_either(db: pynori.Database) -> None:
     db.put(f"{name.upper()}/a", {"n": 1}, collection=name)
     assert db.collection(name).delete("a")
     assert len(db.collection(name)) == 0
+
+
+@pytest.mark.parametrize("key", ["", "\ud800"], ids=["empty", "surrogate"])
+def test_an_impossible_key_is_refused(db: pynori.Database, key: str) -> None:
+    links = db.collection("Links")
+    for write in (links.put, links.insert):
+        with pytest.raises(InvalidArgument):
+            write({"n": 1}, id=key)
+    with pytest.raises(InvalidArgument):
+        db.session().put({"n": 1}, id=key, collection=links)
+    assert len(db) == 0
+
+
+def test_an_id_with_a_surrogate_is_refused(db: pynori.Database) -> None:
+    with pytest.raises(InvalidArgument):
+        db.put("links/\ud800", {"n": 1})
+    with pytest.raises(InvalidArgument):
+        db.delete("links/\ud800")
+    with pytest.raises(InvalidArgument):
+        db.collection("Links").put_many([{"key": "\ud800"}], id="key")
