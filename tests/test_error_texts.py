@@ -10,7 +10,7 @@ NAME_OF_ERROR = re.compile(r"(\w+_)?(error|failure|refusal|exception)")
 SEARCHES = {"startswith", "endswith", "find", "index", "count", "search", "match", "fullmatch"}
 # These files read the messages of other software, which has no class or code for the case.
 FOREIGN_MESSAGES: dict[str, str] = {
-    "api/models.py": "msgspec",
+    "api/object_text.py": "msgspec",
     "backup/destinations_s3.py": "obstore",
     "cdc/capture.py": "PostgreSQL",
     "etl/targets/parquet.py": "obstore",

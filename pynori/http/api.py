@@ -158,7 +158,8 @@ names the `Rule`, its `UniqueFields`, and the `Id` of the document that has the 
 `ConcurrencyException`.
 
 `POST /bulk_docs/edit` serves the [updates](python-rules.md#writes-in-one-request) of `pynori.open`, and takes a request
-id. `pynori/documents/edits.py` defines its body. `POST /bulk_docs/upsert` does the same for `Collection.upsert`, with
+id. `pynori/documents/edits.py` defines its body, and `finds.py` the plan of the condition `pynori.find()`, by which that client queries.
+`POST /bulk_docs/upsert` does the same for `Collection.upsert`, with
 the `UpsertRequest` of `pynori/documents/unique_rules.py`.
 
 ## Errors

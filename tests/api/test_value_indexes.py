@@ -372,6 +372,8 @@ def test_an_edit_takes_the_archived_documents_that_a_read_returns(tmp_path, coun
             assert (selection.count(), selection.update(seen=True)) == (expected, expected)
             assert selection.sum(R.n) == sum(row["n"] for row in selection)
         typed = db.collection(Numbered, name="Rows")
-        by_key = typed.where(typed.fields.id.startswith("rows/0"))
-        assert (by_key.count(), by_key.max(typed.fields.n), by_key.update(n=5)) == (1, 0, 1)
+        N = typed.fields
+        for condition, expected in [(N.id == "rows/1", 1), (N.id.startswith("rows/0"), 0)]:
+            selection = typed.where(condition)
+            assert (selection.count(), selection.sum(N.n), selection.update(n=5)) == (expected,) * 3
         assert (rows.where().delete(), len(rows)) == (count, 0)

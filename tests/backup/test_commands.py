@@ -58,7 +58,10 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
 
         replacing = replacing.replace("10:42", mistake).replace("/var/backups/shop", str(tmp_path / "b"))
         perform(replacing.replace(DEFAULT_URL, server.url), server.url, tmp_path)
-        assert [shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [2, 2]
+        with pytest.raises(pynori.errors.DatabaseDoesNotExist):
+            shop.get("orders/2")
+        with pynori.open(f"{server.url}/Shop") as restored:
+            assert [restored.get("orders/2")["Total"], restored.get("users/1")["Age"]] == [2, 2]
         run("restore", tmp_path / "b", tmp_path / "newest")
         with pynori.open(tmp_path / "newest") as newest:
             assert newest.get("users/1")["Age"] == 2

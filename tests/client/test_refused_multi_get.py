@@ -15,6 +15,7 @@ from tests.client.test_cut_responses import CuttingProxy
 class Part:
     stock: int
     due: date = date(2030, 1, 1)
+    name: str = "Bolt"
 
 
 class RefusingProxy(CuttingProxy):
@@ -45,6 +46,7 @@ def test_reads_do_not_fail_behind_a_proxy_that_refuses_multi_get(proxy, url):
         parts = db.collection(Part)
         parts.put_many(Part(stock) for stock in (3, 0, 1, 2))
         available = parts.where(parts.fields.stock > 0, parts.fields.due > date(2020, 1, 1))
+        available = available.where(parts.fields.name.search("bolt"))  # A find needs only one query.
         assert available.count() == 3
         assert available.order_by(parts.fields.stock).first() == Part(1)
     assert proxy.refusal_count > 0

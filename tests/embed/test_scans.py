@@ -10,6 +10,7 @@ import pynori
 from pynori import limits
 from pynori.queries.match import scans, sieves
 from pynori.runtime.time.clock import SystemClock
+from tests.api.value_worlds import built_count
 
 GOLDEN = Path(__file__).parents[1] / "compat" / "queries" / "1.json"
 SCAN = "collection/Items"
@@ -65,15 +66,15 @@ def test_a_sorted_page_without_ties_scans_and_then_gets_a_single_index(memory):
     for _ in range(5):
         page = items.where(items.fields.a > 0).order_by(-items.fields.b).offset(2).limit(3).all()
         assert ([item["b"] for item in page], page.total) == ([17, 16, 15], 20)
-        index_counts.append(len(memory.indexes()))
-    assert index_counts == [0, 0, 1, 1, 1]
+        index_counts.append(built_count(memory))
+    assert index_counts == [0, 0, 1, 1, 1] and not memory.indexes()
 
 
 def test_the_first_claim_builds_its_index(memory):
     jobs = memory.collection("Jobs")
     jobs.put_many({"state": "new"} for _ in range(2))
     assert jobs.where(jobs.fields.state == "new").claim(state="running")
-    assert memory.indexes()
+    assert built_count(memory) == 1
 
 
 def test_the_source_of_a_first_query_has_a_state(memory):

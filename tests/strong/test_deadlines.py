@@ -11,6 +11,7 @@ import pytest
 from pynori import limits
 from pynori.documents.database import barrier_batch
 from pynori.documents.edits import Plan
+from pynori.documents.finds import FindPlan
 from pynori.documents.guards import ANY_CHANGE, result_digest
 from pynori.errors import OutcomeNotKnown, Unavailable
 from pynori.runtime.reporting import log
@@ -83,7 +84,7 @@ async def writes_with_queries(node):
     query = {"Query": "from Things select id()", "QueryParameters": {}, "WaitForNonStaleResults": True}
     database = (await opened_on(node)).database
     plan = Plan(set={"N": ("value", database.last_etag)})
-    edit = {"Collection": "Things", "Plan": plan, "Query": query}
+    edit = {"Collection": "Things", "Plan": plan, "Find": FindPlan([[]])}
     no_results = SimpleNamespace(results=[], total_results=0, includes={})
     guards = (
         {"Query": json.dumps({"Query": "from Things where id() = 'none'"}), "Digest": result_digest(no_results)},

@@ -32,7 +32,7 @@ cdef enum:
 
 cdef const char* UNIQUE_RULES_KEY = b"unique"
 cdef size_t UNIQUE_RULES_KEY_SIZE = 6
-cdef const char* FORMER_ENTRIES_PREFIX = b"unique/"  # of the keys with which 0.4.0 enforced its rules
+cdef const char* FORMER_ENTRIES_PREFIX = b"unique/"  # of the keys that enforced rules before table format 8
 cdef size_t FORMER_ENTRIES_PREFIX_SIZE = 7
 
 

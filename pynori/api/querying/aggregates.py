@@ -23,8 +23,8 @@ from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import shapes
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.functions import Column, ComputedPath, ComputedStep, Function, column_of
-from pynori.api.querying.ordering import rank_of
 from pynori.api.querying.paths import LISTS, FieldPath, Step, is_size_of, items_of, member_of
+from pynori.api.querying.sort_keys import rank_of
 from pynori.documents import scan_plans
 from pynori.errors import InvalidArgument
 

@@ -12,7 +12,7 @@ from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import Condition
 from pynori.api.querying.includes import Include
-from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.records import Stored
 
 

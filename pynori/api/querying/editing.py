@@ -23,8 +23,8 @@ from pynori.api.querying.edit_plans import condition_tree
 from pynori.api.querying.find_plans import encode_plan, find_plan
 from pynori.api.querying.finding import named_ids
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.rql import ALWAYS
+from pynori.api.querying.sort_keys import SortKey
 from pynori.documents.edits import CANDIDATES_MAX, Plan
 
 

@@ -16,7 +16,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -42,12 +42,10 @@ from pynori.api.querying.conditions import (
 from pynori.api.querying.edit_plans import condition_tree, declared_field, ticks_of
 from pynori.api.querying.needed_fields import tested_paths
 from pynori.api.querying.paths import FieldPath, Reading
+from pynori.api.querying.sort_keys import SortKey
 from pynori.documents.edits import Tree
 from pynori.documents.finds import BRANCHES_MAX, ORDER_COLUMNS_MAX, TESTS_MAX, ColumnReading, FindPlan, ListRule
 from pynori.runtime.time.builtin import Builtin
-
-if TYPE_CHECKING:
-    from pynori.api.querying.ordering import SortKey
 
 _READINGS: Final[dict[Any, ColumnReading]] = {
     Any: ColumnReading.JSON,
@@ -92,15 +90,8 @@ def find_plan(
         plan.where = condition_tree(condition)
         plan.type = None if root.root is Any else _type_of(tuple(tested_paths(condition, root)), root)
     # As in RQL and in reports, where only a query that needs an index leaves them out.
-    plan.takes_archived = not keys and (
-        _tests_only_keys(condition, root) or (scans_always(plan) and not is_narrowed_by_rql())
-    )
+    plan.takes_archived = not keys and not all(plan.branches) and not is_narrowed_by_rql()
     return plan
-
-
-def _tests_only_keys(condition: Condition, root: FieldPath) -> bool:
-    """Return whether a condition looks at nothing but the ids of documents. The `id` of a dict may be its own."""
-    return all(path.is_id and path.root is not Any for path in tested_paths(condition, root))
 
 
 def scans_always(plan: FindPlan) -> bool:

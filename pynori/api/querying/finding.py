@@ -6,28 +6,27 @@ each object that it receives, and asks for a longer page if too few of them matc
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
+from pynori.api.documents import Documents
 from pynori.api.edit_types import NeedsClient
 from pynori.api.names import folded
+from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.conditions import AllOf, Condition, IdAmong
 from pynori.api.querying.edit_plans import ticks_of
 from pynori.api.querying.find_plans import encode_plan, find_plan, scans_always
 from pynori.api.querying.lookups import SELECT_IDS, Lookup
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, Clause
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.results import Answer
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.finds import ALL_MATCHES, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
 from pynori.runtime.time.clock import SystemClock
-
-if TYPE_CHECKING:
-    from pynori.api.querying.matching import Matching
-    from pynori.api.querying.ordering import SortKey
 
 # Candidates after a page. If there are more, its total is counted when it is used.
 COUNTED_WITH_PAGE_MAX: Final = 1_024
@@ -37,12 +36,34 @@ _PAGE_GROWTH: Final = 4
 _EXPIRY_MARGIN: Final = timedelta(seconds=2)  # within which a find usually gets its snapshot
 
 
+class Reader[T](Protocol):
+    """What sends the queries of an operation, and tests their results: its `Matching`."""
+
+    documents: Documents[T]
+    condition: Condition
+    guards: QueryGuards | None
+    answer: Answer
+    wants_total: bool
+    skips_invalid: bool
+    needs_known_class: bool
+
+    @property
+    def upper(self) -> Clause: ...
+    @property
+    def has_rql(self) -> bool: ...
+    def ask(self, lookup: Lookup) -> Answer: ...
+    def total_and_ids(self, lookup: Lookup) -> tuple[int, list[str]]: ...
+    def found_rows(self, lookup: Lookup) -> list[Row[T]]: ...
+    def matches_among(self, rows: list[Row[T]]) -> list[Row[T]]: ...
+    def loaded(self, ids: Iterable[str]) -> Iterator[Row[T]]: ...
+
+
 class Finding[T]:
     """The finds of one operation."""
 
     __slots__ = ("_horizon", "_keys", "_margin", "_matching", "_plan_json", "is_total_costly", "total")
 
-    def __init__(self, matching: Matching[T], plan_json: bytes, keys: Sequence[SortKey]) -> None:
+    def __init__(self, matching: Reader[T], plan_json: bytes, keys: Sequence[SortKey]) -> None:
         self._matching = matching
         self._plan_json = plan_json
         self._keys = keys
@@ -52,7 +73,7 @@ class Finding[T]:
         self.is_total_costly = False  # That page has tried to count them, and given up.
 
     @classmethod
-    def of(cls, matching: Matching[T], keys: Sequence[SortKey] = ()) -> Finding[T] | None:
+    def of(cls, matching: Reader[T], keys: Sequence[SortKey] = ()) -> Finding[T] | None:
         """Return None if the matches have to be found through RQL, or need no finding at all."""
         documents = matching.documents
         model = documents.model

@@ -24,7 +24,7 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from itertools import chain, compress, islice, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -47,6 +47,7 @@ from pynori.api.querying.lookups import EVERYTHING, SELECT_IDS, Lookup
 from pynori.api.querying.one_moment import OneMoment
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.records import Response, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.documents.edits import FilterPlan
@@ -54,9 +55,6 @@ from pynori.documents.wire import SCAN_NEVER
 from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
 from pynori.runtime.time.clock import SystemClock, wire_time
-
-if TYPE_CHECKING:
-    from pynori.api.querying.ordering import SortKey
 
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64

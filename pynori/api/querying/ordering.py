@@ -14,11 +14,10 @@ from __future__ import annotations
 import sys
 import weakref
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import date, timedelta
+from datetime import timedelta
 from decimal import Decimal
-from enum import Enum
 from functools import lru_cache, partial
-from itertools import chain, islice, repeat, takewhile
+from itertools import chain, islice, takewhile
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -27,14 +26,15 @@ from pynori import limits
 from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.querying import bounds
 from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
-from pynori.api.querying.conditions import AllOf, OpenRange, Range, comparable
+from pynori.api.querying.conditions import AllOf, OpenRange, Range
 from pynori.api.querying.finding import Finding
 from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
+from pynori.api.querying.paths import Form, Reading
 from pynori.api.querying.projection import read_ids, select_clause
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.values import moment_of
 from pynori.errors import InvalidQuery
 from pynori.runtime.threadsafe.cache import LruCache
@@ -45,32 +45,6 @@ T = TypeVar("T")
 _SPELLING_MARGIN = timedelta(days=3)
 # By database and sort keys: whether earlier pages suggest that the untyped keys are numbers. No result depends on it.
 _has_numeric_keys: LruCache[tuple[object, tuple[SortKey, ...]], bool] = LruCache(NAMES_CACHED)
-
-
-class SortKey(NamedTuple):
-    path: FieldPath
-    is_descending: bool = False
-    ignores_case: bool = False
-
-    def __str__(self) -> str:
-        return ("-" if self.is_descending else "") + self.path.title + (".ignoring_case()" * self.ignores_case)
-
-    def of(self, row: Row[Any]) -> tuple[Any, ...]:
-        """Return the value by which a row is sorted. If it has several values, the one that sorts first counts."""
-        values = self.path.values_of(row.record)
-        if len(values) == 1:
-            return rank_of(values[0], self.ignores_case)
-        ranks = map(rank_of, values, repeat(self.ignores_case))
-        return (max if self.is_descending else min)(ranks, default=(0,))
-
-    def sort(self, rows: list[Row[T]]) -> list[Row[T]]:
-        """Return some rows in the order of this key. Numbers alone, or strings alone, need no ranks."""
-        values = self.path.column_of(read_records(rows)) or [None]
-        kinds = set(map(type, values))
-        if not (kinds <= {int, float} or (kinds == {str} and not self.ignores_case)):
-            return sorted(rows, key=self.of, reverse=self.is_descending)
-        positions = sorted(range(len(rows)), key=values.__getitem__, reverse=self.is_descending)
-        return [rows[position] for position in positions]
 
 
 class IndexOrder(NamedTuple):
@@ -86,48 +60,6 @@ class _Exceptions(NamedTuple):
     timestamps: Clause  # The first key is a string that the index sorts as a time.
     unusual: Clause  # either of these
     not_numeric: Clause  # It covers `unusual`, and costs less. It is NEVER if the keys have no such clause.
-
-
-class _Other:
-    """A value that is sorted by its own `<`, and ties with what it cannot be compared with."""
-
-    def __init__(self, value: Any) -> None:
-        self.value = value
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Other) and not self < other and not other < self
-
-    def __hash__(self) -> int:
-        return 0
-
-    def __lt__(self, other: _Other) -> bool:
-        try:
-            return bool(self.value < other.value)
-        except TypeError, ValueError:
-            return False
-
-
-def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
-    """Return a key for `sorted` that works across types: None first, then numbers, strings, times, lists and
-    the rest.
-    """
-    if type(value) is int or type(value) is float:  # This spares the usual keys the slow tests below.
-        return 1, value
-    if isinstance(value, Enum) and not has_own_order(type(value)):
-        value = value.value
-    if value is None:
-        return (0,)
-    if isinstance(value, Enum):
-        return 5, _Other(value)
-    if isinstance(value, int | float | Decimal):
-        return 1, value
-    if isinstance(value, str):
-        return 2, folded(value) if ignores_case else value
-    if isinstance(value, date):
-        return 3, comparable(value)
-    if isinstance(value, LISTS) and not isinstance(value, set | frozenset):
-        return 4, [rank_of(item, ignores_case) for item in value]
-    return 5, _Other(value)
 
 
 def page[T](matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:

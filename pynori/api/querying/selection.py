@@ -50,7 +50,6 @@ from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.nearest import nearest_rows, sole_path, vector_paths
 from pynori.api.querying.needed_fields import tests_subclass
-from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.projection import (
     are_read_as_stored,
@@ -65,6 +64,7 @@ from pynori.api.querying.projection import (
 )
 from pynori.api.querying.rows import Row, read_records
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.querying.summaries import Summary
 from pynori.api.records import metadata_of
 from pynori.api.results import Answer, Results, prefix_of

@@ -23,11 +23,11 @@ from pynori.api.querying.functions import Function
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.needed_fields import require_fields
-from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.reports import scanned_groups
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, any_of
+from pynori.api.querying.sort_keys import SortKey
 
 Result = TypeVar("Result")
 _RESULT = "result"  # the name of the only column of a grouping

@@ -23,8 +23,8 @@ from pynori.api.querying import ordering
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, next_count
 from pynori.api.querying.needed_fields import require_fields, tested_paths
-from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.rows import Row
+from pynori.api.querying.sort_keys import SortKey
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.errors import ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep

@@ -234,7 +234,7 @@ class DatabaseFiles:
             return True
         files = self._state.files
         if (covered := files.kept_covered(name)) is None:
-            # Releases up to 0.4.0 have neither outdated the files of a removed instance nor noted what the others had.
+            # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
             return None if files.kept_on(name).get(self._state.node_tag, 0) > 0 else False
         if (vector := await self._read_stored_vector(name)) is None:
             return None
