@@ -32,6 +32,8 @@ def not_well(world: World) -> list[str]:
     if reasons := cluster_not_well(world):
         return reasons
     members = _members(world)
+    if unaware := [node.name for node in members if _knows_of_full_disk(node)]:
+        return [f"{unaware} have yet to see that their disks have room"]
     return [reason for name in _state(members[0]).records.names() for reason in _unlike_instances(world, members, name)]
 
 
@@ -47,6 +49,11 @@ def cluster_not_well(world: World) -> list[str]:
     if not members or waiting:
         return [f"of {len(members)} nodes there is a cluster, {waiting} wait for it"]
     return [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
+
+
+def _knows_of_full_disk(node: Node) -> bool:
+    watch = None if node.server is None else node.server.disk_watch
+    return watch is not None and watch.last is not None and watch.last.refuses
 
 
 def _members(world: World) -> list[Node]:
