@@ -9,7 +9,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.columns import table
 from pynori.cli.nodes import name_of, names_of, with_names
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, keep_to, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
 from pynori.cluster.model.strong import EVENTUAL, NO_FAILOVER, SINGLE, STRONG
@@ -53,6 +53,7 @@ def command(url: str, name: str, mode: str | None, no_wait: bool, timeout: int |
     path = with_query(PATH, name=name)
     with server_at(url) as client:
         if mode:
+            keep_to(client, name)
             client.request("POST", with_query(PATH, name=name, mode=mode))
         status = _wait_for(client, path, mode.capitalize(), timeout) if mode and not no_wait else client.get_json(path)
     if as_json:

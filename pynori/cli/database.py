@@ -10,7 +10,7 @@ from pynori.cli import consistency, exit_codes, maintenance, sharding
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, keep_to, server_at
 from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
@@ -216,6 +216,7 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, d
 def set_replication_factor(url: str, name: str, factor: int) -> None:
     """Set how many copies database NAME should have. `pynori cluster spread` makes those that are missing."""
     with server_at(url) as client:
+        keep_to(client, name)
         is_one_group = to_lower(name) in map(to_lower, maintenance.groups_of(client))  # else the server says why not
         if is_one_group and factor < len(nodes := _nodes_of(client, name)):
             end(
@@ -358,6 +359,7 @@ def _nodes_of(client: HttpClient, name: str) -> list[str]:
 
 def _existing_nodes_of(client: HttpClient, name: str) -> list[str]:
     """Return the tags of the nodes that hold a database or a shard, or end the program if there is no such one."""
+    keep_to(client, name)
     names = client.get_json("/databases?namesOnly=true")["Databases"]
     nodes = _nodes_of(client, name)
     if not nodes and to_lower(name) not in map(to_lower, names):
@@ -381,7 +383,8 @@ def _describe_lock(name: str) -> str:
 def _delete(url: str, name: str, **parameters: Any) -> None:
     """Send a deletion, and end the program if a lock has made the server ignore it."""
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
-        answer = client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], **parameters})
+        path = with_query("/admin/databases", name=name)  # The identity applies to the name in the query.
+        answer = client.call("DELETE", path, {"DatabaseNames": [name], **parameters})
     if answer["RaftCommandIndex"] < 0:
         end(exit_codes.FAILED, f"nothing was deleted: {_describe_lock(name)}")
     say_losses(answer.get("Losses", ()))

@@ -288,6 +288,7 @@ def _from_its_node(remote: Remote, task: Task) -> Task:
             suppress(RequestFailed, ServerNotReachable),
             HttpClient(url, limits.CHANNEL_OPEN_MS, remote.client.tls) as client,
         ):
+            client.identities = remote.client.identities
             return next(
                 iter(Remote(client, remote.name).call("GET", "/etl/stats", name=task["TaskName"])["Results"]), task
             )

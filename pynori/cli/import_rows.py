@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.cli import consistency, dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
-from pynori.cli.server import URL, node_with, server_at
+from pynori.cli.server import URL, identities_in_use, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
@@ -266,11 +266,11 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
 
 @contextmanager
 def _suggesting_create(create: bool) -> Iterator[None]:
-    """Add a hint to the message that ends the program when the database is not found."""
+    """Add a hint to the message that ends the program when the database is not found at the start."""
     try:
         yield
     except SystemExit as ending:
-        if ending.code == exit_codes.NOT_FOUND and not create:
+        if ending.code == exit_codes.NOT_FOUND and not create and not identities_in_use():
             say("To import into a new database, add --create.")
         raise
 

@@ -27,6 +27,7 @@ _TLS_OPTIONS = {
     "authority": "The CA certificate of the server, if the system does not trust it.",
     "token": "An API token, in the place of a certificate. Other users can see arguments, so prefer the variable.",
 }
+_IDENTITIES = "pynori.identities"  # the key of `identities_in_use` in click's context
 _SERVER_URL = "pynori.url"  # the key of `server_url` in click's context
 
 
@@ -79,22 +80,36 @@ def server_url() -> str | None:
     return None if context is None else context.meta.get(_SERVER_URL)
 
 
+def identities_in_use() -> dict[str, str]:
+    """Return the identities of the databases that the running subcommand has begun to use. Its clients share them."""
+    context = click.get_current_context(silent=True)
+    return {} if context is None else context.meta.setdefault(_IDENTITIES, {})
+
+
 @contextmanager
 def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS, token: str | None = None) -> Iterator[HttpClient]:
     """A client of the server at `url`. A request that fails ends the program with the exit code for its reason.
 
-    A `token` replaces the token or the certificate of the running subcommand.
+    A `token` replaces the token or the certificate of the running subcommand. All clients of a subcommand keep to the
+    databases that it has begun with.
     """
     if (context := click.get_current_context(silent=True)) is not None:
         context.meta.setdefault(_SERVER_URL, url)
     try:
         with HttpClient(url, timeout_ms) as client:
             _refuse_path(url)
+            client.identities = identities_in_use()
             if client.is_secure:
                 client.tls = _client_tls(url, token)
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
+
+
+def keep_to(client: HttpClient, database: str) -> None:
+    """Keep the running subcommand to the database that has this name now, before it administers it in several steps."""
+    with suppress(RequestFailed):  # the next request says what is wrong
+        client.keep_to(database)
 
 
 def node_with(url: str, database: str, token: str | None = None) -> str:

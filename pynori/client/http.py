@@ -3,6 +3,10 @@
 The client keeps one connection open, and does not fail over. For an error response, it raises RequestFailed with the
 server's message. The server may be RavenDB. If it is Pynori with another protocol number, every request fails in the
 same way, and changes nothing.
+
+A client with `identities` keeps to each database that it has begun to use. Before its first request to a database, it
+asks for that database's identity (`protocol/fields.py`), and names it in all later ones. A server then refuses them if
+the name has passed to another database, or the address to another cluster. RavenDB tells no identity, and gets none.
 """
 
 from __future__ import annotations
@@ -11,23 +15,26 @@ import re
 import socket
 import ssl
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
-from urllib.parse import quote, quote_plus
+from urllib.parse import parse_qs, quote, quote_plus, unquote
 
 import msgspec
 
 from pynori import limits
 from pynori.client.hello import BUILD_PATH, check_build, check_response, is_of_server
-from pynori.documents.wire import LITERAL_IDS_FIELD
-from pynori.errors import CODE_FIELD, ProtocolMismatch
-from pynori.protocol.fields import HELLO, HELLO_FIELD
+from pynori.documents.wire import CLUSTER_FIELD, LITERAL_IDS_FIELD
+from pynori.errors import CODE_FIELD, DatabaseDoesNotExist, ProtocolMismatch
+from pynori.letters import to_lower
+from pynori.protocol.fields import HELLO, HELLO_FIELD, LOOKUP_PATHS, is_bound_by_name, join_identity
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 JSON = "application/json; charset=utf-8"
 _DATABASES_CACHED = 256
+_DATABASE_ROOT = "/databases/"
 _is_plain = re.compile(r"[A-Za-z0-9_.~/-]*").fullmatch
 
 
@@ -50,6 +57,13 @@ class RequestFailed(Exception):
         self.wire_name = wire_name
 
 
+class _Identified(msgspec.Struct, rename="pascal"):
+    """The ids in a topology. RavenDB's has neither."""
+
+    cluster_id: str = ""
+    database_identity: str = ""
+
+
 class HttpClient:
     """A client of one server. Only one thread may use it at a time."""
 
@@ -61,6 +75,9 @@ class HttpClient:
         self.url = str(self._address)
         self.is_secure = self._address.is_secure
         self.tls = tls  # for an https address
+        # The identities of the databases in use, by `_key_of` their names. Clients that work together share one dict.
+        # With None, a request reaches whichever database has the name.
+        self.identities: dict[str, str] | None = None
         self._timeout_ms = timeout_ms
         self._connection: Connection | None = None
         self._is_accepted = False  # The server of this connection is known to be RavenDB, or to have our protocol.
@@ -101,10 +118,56 @@ class HttpClient:
         try:
             yield from connection.pieces()
         except OSError as error:
-            raise self._lost(error) from error
+            lost = self._lost(error)
+            if not isinstance(error, TimeoutError):
+                self._report_deletion(_database_in(method, path))
+            raise lost from error
         finally:
             if not connection.is_reusable:
                 connection.close()
+
+    def keep_to(self, database: str) -> None:
+        """Let all later requests reach only the database that has this name now, unless one is in use already.
+
+        The first request to a database does this by itself. One that administers it does not, because it must also work
+        on a node that tells no topology. Raises the errors of `request`.
+        """
+        if self.identities is None or _key_of(database) in self.identities:
+            return
+        path = with_query(
+            "/topology", name=database, cluster="true", identity="true", confirmWithinMs=self._timeout_ms // 2
+        )
+        content = self._content(self._exchange("GET", path, None, JSON, ""), path)
+        try:
+            ids = msgspec.json.decode(content, type=_Identified)
+        except msgspec.DecodeError, UnicodeDecodeError:  # This is not a response of Pynori.
+            ids = _Identified()
+        self.identities[_key_of(database)] = join_identity(ids.cluster_id, ids.database_identity)
+
+    def _identity_for(self, method: str, path: str) -> str:
+        """Return the identity that a request must name, or "". Ask for it at the first request to a database."""
+        if self.identities is None or not (database := _database_in(method, path)):
+            return ""
+        if path.startswith(_DATABASE_ROOT) or path.partition("?")[0] in LOOKUP_PATHS:
+            try:
+                self.keep_to(database)
+            except RequestFailed as error:
+                # Pynori gets no write without an identity. Any other request gets the response of its own route.
+                if error.code and error.status >= 500 and method != "GET":
+                    raise
+        return self.identities.get(_key_of(database), "")
+
+    def _report_deletion(self, database: str) -> None:
+        """Raise RequestFailed if a database in use is gone. A server can only cut the streams of such a database."""
+        if not self.identities or not self.identities.get(_key_of(database)):
+            return
+        try:
+            with suppress(ServerNotReachable):
+                self.request("GET", with_query("/topology", name=database))
+        except RequestFailed as error:
+            if error.code == DatabaseDoesNotExist.code:
+                message = f"the database was deleted while it was being read. {error}"
+                raise RequestFailed(error.status, error.wire_name, message, error.body, error.code) from error
 
     @property
     def had_end_mark(self) -> bool:
@@ -125,12 +188,18 @@ class HttpClient:
         """Send a request, and return the connection, from which the body of the successful response is still to be
         read.
         """
+        return self._exchange(method, path, body, content_type, self._identity_for(method, path))
+
+    def _exchange(
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str, identity: str
+    ) -> Connection:
+        """Do the work of `_send` for a request whose identity is settled."""
         if self._connection is None or not self._connection.is_reusable:
             self._is_accepted = False
         try:
             if method != "GET" and not self._is_accepted:  # A server without a protocol number would carry it out.
                 self._check_build()
-            connection, fields = self._ask(method, path, body, content_type)
+            connection, fields = self._ask(method, path, body, content_type, identity)
             if not check_response(self.url, fields) and not self._is_accepted and is_of_server(fields):
                 with HttpClient(self.url, self._timeout_ms, self.tls) as other:
                     other._check_build()
@@ -154,7 +223,7 @@ class HttpClient:
         self._is_accepted = True
 
     def _ask(
-        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str, identity: str = ""
     ) -> tuple[Connection, dict[str, str]]:
         """Send a request, and return its connection with the header fields of the response."""
         connection = earlier = self._connection
@@ -162,6 +231,8 @@ class HttpClient:
             self.close()
             connection = self._connection = Connection(self._dial(), self._address, self.tls)
         fields = {END_MARK_FIELD: MARK_ALWAYS, HELLO_FIELD: HELLO}
+        if identity:
+            fields[CLUSTER_FIELD] = identity
         if body is not None:
             fields |= {"Content-Type": content_type, LITERAL_IDS_FIELD: "true"}
         try:
@@ -172,7 +243,7 @@ class HttpClient:
                 self._is_accepted = False
                 if method == "PUT":
                     self._check_build()
-                return self._ask(method, path, body, content_type)
+                return self._ask(method, path, body, content_type, identity)
             raise self._lost(error) from error
         except OSError as error:
             raise self._lost(error) from error
@@ -228,6 +299,19 @@ def database_path(database: str, path: str, query: Mapping[str, object] | None =
 @lru_cache(_DATABASES_CACHED)
 def _root_of(database: str) -> str:
     return f"/databases/{quote(database, safe='')}"
+
+
+def _database_in(method: str, path: str) -> str:
+    """Return the name of the database that a request is about, or ""."""
+    route, _, query = path.partition("?")
+    if route.startswith(_DATABASE_ROOT):
+        return unquote(route.removeprefix(_DATABASE_ROOT).partition("/")[0])
+    return parse_qs(query).get("name", [""])[0] if is_bound_by_name(method, route) else ""
+
+
+def _key_of(database: str) -> str:
+    """Return the key of a database's identity. A shard, such as `shop$0`, has the identity of its database."""
+    return to_lower(database.partition("$")[0])
 
 
 def _failure(status: int, content: bytes, code: str) -> RequestFailed:

@@ -111,6 +111,11 @@ A name can pass to another database too. With `identity=true`, the same route re
 A database keeps its id through failovers, added and moved copies, conversions and changes of its shards. Every creation
 draws a new id, also a restore and one that takes over kept files.
 
+The header applies to the database in the path. It also applies to the one in the query key `name` of `/topology`,
+`/databases`, `/sharding/status` and the routes of `/admin/databases` and `/admin/resharding`, except for a creation.
+The command line sends it too, so a subcommand whose database is deleted ends with exit code 5, even if another one has
+taken the name. A RavenDB server cannot check this.
+
 A node that is asked for the identity without that header first catches up with its cluster. If it cannot within 2
 seconds, or within a lower `confirmWithinMs`, it responds with what it knows and `"IsUnconfirmed": true`.
 `pynori.open` then prefers the response of another node.

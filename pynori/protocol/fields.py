@@ -23,6 +23,8 @@ HELLO_FIELD: Final = "Pynori-Protocol"
 HELLO_KEY: Final = HELLO_FIELD.lower()
 HELLO: Final = f"{PROTOCOL} {RELEASE}"  # the value of the field
 CLUSTER_SUFFIX: Final = f"/{PROTOCOL}"
+LOOKUP_PATHS: Final = ("/topology", "/databases")  # They describe the database in their query key `name`.
+_ADMINISTRATION_PREFIXES: Final = ("/admin/databases", "/admin/resharding/", "/sharding/status")
 _DIGITS_MAX: Final = 9
 _BEFORE_MARK: Final = "+"
 _IDENTITIES_MAX: Final = 256  # that are kept in their split form, because each request has one
@@ -50,6 +52,12 @@ def split_identity(identity: bytes) -> tuple[str, str]:
     """Return the ids of the cluster and of the database in an identity. The second is "" if any database will do."""
     cluster_id, _, database_id = identity.decode("latin-1").partition("/")
     return cluster_id, database_id
+
+
+def is_bound_by_name(method: str, path: str) -> bool:
+    """Return whether the identity in a request applies to the database in its query key `name`."""
+    is_creation = method == "PUT" and path == "/admin/databases"
+    return path in LOOKUP_PATHS or (path.startswith(_ADMINISTRATION_PREFIXES) and not is_creation)
 
 
 def reformed_id(origin: str, mark: str) -> str:

@@ -73,7 +73,7 @@ from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.letters import to_lower
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
-from pynori.protocol.fields import split_identity
+from pynori.protocol.fields import is_bound_by_name, split_identity
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -417,7 +417,7 @@ def _database_of(request: Request) -> str:
 
 def _bound_name(request: Request) -> str:
     """Return the name of the database to which the identity in a request applies, or ""."""
-    if request.database_name or request.route.path not in ("/topology", "/databases"):
+    if request.database_name or not is_bound_by_name(request.method, request.route.path):
         return request.database_name
     return one_spelling(request.text("name"))
 
