@@ -29,6 +29,7 @@ from pynori.errors import BadRequest, CannotStart, from_engine
 from pynori.etl.folders import Folders
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
+from pynori.runtime.net.address import Address
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.metrics import Metrics
@@ -154,11 +155,11 @@ class Server:
         if tls is not None:
             self._secure(tls)
         departures = Departures(state, self.databases.removal, self.strong)
-        self.nodes = Nodes(state, self.databases.keys.admit, departures.vacate, self.renewal)
-        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or (), self._shards_in_doubt)
+        self._add_cluster_service()
+        self.nodes = Nodes(state, self.claim, self.databases.keys.admit, departures.vacate, self.renewal)
+        self.seeds = Seeds(state, self.nodes, self.claim, settings.seed_nodes or (), self._shards_in_doubt)
         self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
-        self._add_cluster_service()
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
@@ -414,9 +415,12 @@ class Server:
         return self.state.server_id
 
     def note_listening(self, url: str) -> None:
-        """Close this server if a cluster counts its address as a member's. Call it before the first request is read."""
+        """Close this server if a cluster counts one of its addresses. Call it before the first request is read."""
         self.claim.note_address(self.settings.public_url or url)
         self.claim.note_address(url)
+        if self.settings.rpc_addr is not None:
+            for rpc_address in (self.settings.public_rpc_addr or self.settings.rpc_addr, self.settings.rpc_addr):
+                self.claim.note_address(Address.parse(rpc_address, "tcp").host_and_port)
 
     def announce(self, url: str, tcp_url: str) -> None:
         """Take the addresses of the listeners, tell them to the cluster, and write `run.json`."""

@@ -13,6 +13,7 @@ from pynori.upgrade.cluster.member_slots import clear_member_slot, read_member_s
 
 GOLDEN = Path(__file__).parent / "member_marks"
 FOLDER = Path("/data/Shards")
+CLUSTER_ID = "5f0c1a52-7c1e-4b7a-9d43-2f6f1e0b8a11"
 
 
 def test_version_1_is_read_and_cleared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -34,7 +35,8 @@ def test_version_2_is_read_and_written_as_in_the_golden_file(tmp_path: Path, mon
     folder.mkdir()
     shutil.copy(golden, folder)
     peers = {3: "http://127.0.0.1:8080", 5: "http://127.0.0.1:8081"}
-    mark = MemberMark(7, "http://127.0.0.1:8082", name_folder(FOLDER), peers)
+    rpc_urls = {3: "http://127.0.0.1:6000", 7: "http://127.0.0.1:6002"}
+    mark = MemberMark(7, "http://127.0.0.1:8082", name_folder(FOLDER), peers, cluster=CLUSTER_ID, rpc_urls=rpc_urls)
     marks = MemberMarks(FOLDER)
     assert marks.read() == [Sighting(mark, is_running=False)]
 

@@ -5,15 +5,16 @@ cluster that no key or document exists, grant their locks again, and acknowledge
 Evidence of such a cluster is a *claim*. A claimed node serves nothing (`doubt.py`), whatever it has stored meanwhile,
 and keeps its files.
 
-**Invariant:** a server without peers acknowledges nothing at an address before it has established that no member of
-which its machine knows is running and counts that address as a member's.
+**Invariant:** a server that is not a member acknowledges nothing before it has established that no member of which its
+machine knows is running and counts one of its addresses, for HTTP or gRPC, as a member's. Getting peers is no way out:
+it founds no cluster from seeds, adds no node, and joins only the cluster that makes the claim.
 
 The machine's evidence is the marks of `member_marks.py`, which are read before the first request. They also show a
-member that has been emptied while its whole cluster is down. That cluster may have been deleted on purpose, so an
-operator may then add nodes.
+member that has been emptied while its whole cluster is down. That cluster may have been deleted on purpose, so the
+server may then form or join any other.
 
 A node that the machine does not know, or that starts later, makes its claim by dialling. It may go down again, so its
-silence does not end the claim. That is stored in a file, until the node joins a cluster or an operator dismisses it.
+silence does not end the claim. That is stored in a file, until the node joins that cluster or an operator ends it.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import os
 from pathlib import Path
 
 from pynori import limits
@@ -32,7 +34,7 @@ from pynori.errors import OperationFailed
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import sync_directory
-from pynori.runtime.net.address import Address, is_loopback, is_wildcard
+from pynori.runtime.net.address import Address, is_loopback, is_wildcard, with_scheme
 from pynori.runtime.net.sockets import is_listened_at
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import Clock
@@ -61,7 +63,8 @@ class Claim:
         self._clock = clock
         self._directory = directory
         self._was_dialled = False  # in this run or an earlier one
-        self._is_stored = False
+        self._caller_cluster = ""  # the id of the cluster that has dialled last, or "" if that is not known
+        self._stored: str | None = None  # the content of the file, or None if there is no file
         self._dialled_ms = -math.inf  # the monotonic time of the last dial
         self._caller_url = ""  # of the last dial
         self._changed = asyncio.Event()
@@ -83,8 +86,9 @@ class Claim:
     async def load(self) -> None:
         """Read whether an earlier run has stored a claim."""
         if self._directory is not None:
-            self._is_stored = await asyncio.to_thread(filesystem.exists, self._directory / _FILE_NAME)
-            self._was_dialled = self._is_stored
+            self._stored = await asyncio.to_thread(_read_claim, self._directory / _FILE_NAME)
+            self._was_dialled = self._stored is not None
+            self._caller_cluster = self._stored or ""
         tables = self._node.tables
         self._may_be_emptied = not tables["records"] and keyvalue.LAYOUT not in tables["cluster"]
         self._review()
@@ -98,11 +102,13 @@ class Claim:
         if node.driver.is_alone and not node.has_left and topology_id != node.topology_id:
             self._dialled_ms = self._clock.monotonic_ms()
             self._caller_url = str(caller_url)[:200]
+            self._caller_cluster = topology_id[:200] if isinstance(topology_id, str) else ""
             self._was_dialled = True
             self._review()
 
     def note_address(self, url: str) -> None:
         """Find out whether the machine knows of a claim on an address. Call it before a request there is served."""
+        url = with_scheme(url)
         if url in self._urls:
             return
         self._urls.add(url)
@@ -121,7 +127,7 @@ class Claim:
         """Return whether the marks show, or cannot rule out, that a cluster counts another server at an address."""
         own_id = self._node.driver.node_id  # A re-formed node keeps it.
         sightings = self._marks.read()
-        if _find_claimant(sightings, url, own_id):
+        if _find_claimants(sightings, url, own_id):
             return True
         marked_ids = {sighting.mark.id for sighting in sightings}
         for mark in _former_members(sightings, url):
@@ -182,15 +188,28 @@ class Claim:
         peers |= driver.transport.moved()
         registered_url = peers.pop(driver.node_id, "")
         url = node.url or registered_url
-        return MemberMark(driver.node_id, url, self._marks.own_folder, peers) if url else None
+        if not url:
+            return None
+        rpc_urls = {
+            node_id: with_scheme(member["address"])
+            for node_id, member in keyvalue.members(node.tables["cluster"]).items()
+            if member["address"]
+        }
+        folder = self._marks.own_folder
+        return MemberMark(driver.node_id, url, folder, peers, cluster=node.topology_id, rpc_urls=rpc_urls)
 
     def close(self) -> None:
         """Let the machine see that this node no longer runs."""
         self._is_closed = True
         self._marks.release()
 
+    @property
+    def _to_store(self) -> str | None:
+        """What the file of the claim should contain, or None if there should be no file."""
+        return self._caller_cluster if self._was_dialled else None
+
     def _review(self) -> None:
-        if self._was_dialled != self._is_stored:
+        if self._to_store != self._stored:
             self._changed.set()
         if self._did_hold != self.holds:
             self._did_hold = self.holds
@@ -204,15 +223,24 @@ class Claim:
             raise OperationFailed(f"{CLAIMED}. {CLAIM_ADVICE}")
 
     def refuse_other_nodes(self) -> None:
-        """Refuse to add nodes to one that its peers have claimed, by raising OperationFailed."""
-        if self.holds and (self._was_dialled or self._find_running_claimant()):
-            self.refuse_own_cluster()
+        """Refuse to begin a cluster of several nodes at a claimed address, by raising OperationFailed."""
+        if self._is_stranger and (self._was_dialled or self._find_running_claimants()):
+            raise OperationFailed(f"{CLAIMED}. {CLAIM_ADVICE}")
 
-    def _find_running_claimant(self) -> str:
-        """Return the URL of a member that runs on this machine and counts an address of this server, or ""."""
+    def obstacle_to_joining(self, topology_id: str) -> str:
+        """Return why this node must not join the cluster with an id, or "" if no other cluster claims it."""
+        if self._node.has_left:
+            return ""
+        claiming_clusters = {mark.cluster for mark in self._find_running_claimants()}
+        if self._was_dialled:
+            claiming_clusters.add(self._caller_cluster)
+        return f"{CLAIMED}. {CLAIM_ADVICE}" if claiming_clusters - {topology_id, ""} else ""
+
+    def _find_running_claimants(self) -> list[MemberMark]:
+        """Return the marks of the members that run on this machine and count an address of this server."""
         sightings = self._marks.read()
-        claimants = (_find_claimant(sightings, url, self._node.driver.node_id) for url in self._urls)
-        return max(claimants, default="")
+        own_id = self._node.driver.node_id
+        return [mark for url in self._urls for mark in _find_claimants(sightings, url, own_id)]
 
     async def dismiss(self) -> bool:
         """End the claim for an operator, and return whether there was one.
@@ -223,7 +251,8 @@ class Claim:
             return False
         silence_s_min = _MISSED_DIALS_MAX * limits.PEER_RETRY_MS_MAX / 1_000
         is_dialled = self._clock.monotonic_ms() - self._dialled_ms < silence_s_min * 1_000
-        if claimant_url := self._caller_url if is_dialled else self._find_running_claimant():
+        claimant_urls = [self._caller_url] if is_dialled else [mark.url for mark in self._find_running_claimants()]
+        if claimant_url := max(claimant_urls, default=""):
             raise OperationFailed(
                 f"another cluster, with a node at {claimant_url}, calls this node as its member. Start this one on "
                 "the member's data directory. To use it by itself, remove it from that cluster or stop that cluster's "
@@ -249,25 +278,31 @@ class Claim:
 
     async def _store(self) -> None:
         async with self._storing:
-            if self._directory is not None and self._is_stored != self._was_dialled:
-                self._is_stored = self._was_dialled
+            if self._directory is not None and self._stored != self._to_store:
+                self._stored = self._to_store
                 with contextlib.suppress(OSError):  # The claim is then remembered only until the process ends.
-                    await asyncio.to_thread(_store_claim, self._directory / _FILE_NAME, self._is_stored)
+                    await asyncio.to_thread(_store_claim, self._directory / _FILE_NAME, self._stored)
 
 
-def _find_claimant(sightings: list[Sighting], url: str, own_id: int) -> str:
-    """Return the URL of a running member that counts another node than `own_id` at an address, or ""."""
+def _find_claimants(sightings: list[Sighting], url: str, own_id: int) -> list[MemberMark]:
+    """Return the marks of the running members that count another node than `own_id` at an address."""
+    claimants = []
     for mark, is_running in sightings:
-        nodes = mark.peers | {mark.id: mark.url}
-        if is_running and any(node_id != own_id and _reaches(nodes[node_id], url) for node_id in nodes):
-            return mark.url
-    return ""
+        other_ids = {mark.id, *mark.peers} - {own_id}
+        counted_urls = (counted_url for node_id in other_ids for counted_url in mark.urls_of(node_id))
+        if is_running and any(_reaches(counted_url, url) for counted_url in counted_urls):
+            claimants.append(mark)
+    return claimants
 
 
 def _former_members(sightings: list[Sighting], url: str) -> list[MemberMark]:
     """Return the marks of the stopped members that have run at an address."""
     stopped = (mark for mark, is_running in sightings if not (is_running or mark.is_retired))
-    return [mark for mark in stopped if _reaches(mark.url, url, is_on_machine=True)]
+    return [
+        mark
+        for mark in stopped
+        if any(_reaches(former_url, url, is_on_machine=True) for former_url in mark.urls_of(mark.id))
+    ]
 
 
 def _may_run_unseen(peer_url: str, mark: MemberMark) -> bool:
@@ -306,11 +341,19 @@ def _parse(url: str) -> Address | None:
         return None
 
 
-def _store_claim(path: Path, is_claimed: bool) -> None:
-    """Durably create or delete the file of a claim. Blocks."""
+def _read_claim(path: Path) -> str | None:
+    """Return the id of the cluster in the file of a claim, "" if it names none, or None without a file. Blocks."""
+    return path.read_text("ascii", "replace") if filesystem.exists(path) else None
+
+
+def _store_claim(path: Path, topology_id: str | None) -> None:
+    """Durably write the file of a claim, or delete it if `topology_id` is None. Blocks."""
     path.parent.mkdir(exist_ok=True)
-    if is_claimed:
-        path.touch()
+    if topology_id is not None:
+        with path.open("wb") as file:
+            file.write(topology_id.encode("ascii", "replace"))
+            file.flush()
+            os.fsync(file.fileno())
     else:
         path.unlink(missing_ok=True)
     sync_directory(path.parent)

@@ -36,6 +36,13 @@ class MemberMark(msgspec.Struct, frozen=True):
     folder: str  # see `name_folder`
     peers: dict[int, str] = {}  # the addresses of the other nodes, by raft id
     is_retired: bool = False  # It has left its cluster, or its address has passed to another server.
+    cluster: str = ""  # the id of its cluster
+    rpc_urls: dict[int, str] = {}  # the gRPC addresses of all nodes, itself included, by raft id
+
+    def urls_of(self, node_id: int) -> list[str]:
+        """Return the addresses of the member or of one of its peers."""
+        http_url = self.url if node_id == self.id else self.peers.get(node_id)
+        return [url for url in (http_url, self.rpc_urls.get(node_id)) if url]
 
 
 class Sighting(NamedTuple):
@@ -87,7 +94,7 @@ class MemberMarks:
     def retire(self, mark: MemberMark) -> None:
         """Replace a mark by one that only says that its member counts nobody and holds no address."""
         with contextlib.suppress(OSError):
-            _write_mark(msgspec.structs.replace(mark, peers={}, is_retired=True)).close()
+            _write_mark(msgspec.structs.replace(mark, peers={}, rpc_urls={}, is_retired=True)).close()
 
 
 def name_folder(directory: Path | None) -> str:

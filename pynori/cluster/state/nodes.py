@@ -20,6 +20,7 @@ from pynori.cluster.commands import removals
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.raft.membership import MembershipChange
+from pynori.cluster.recovery.claims import Claim
 from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.cluster.state.roll_call import RollCall
@@ -58,12 +59,14 @@ class Nodes:
     def __init__(
         self,
         state: ClusterState,
+        claim: Claim,
         admit: Callable[[str], Awaitable[None]],
         vacate: Vacate,
         introductions: Introductions | None,
     ) -> None:
         """`admit` gets a new node's address, and raises to refuse it. Only a secured node has `introductions`."""
         self._state = state
+        self._claim = claim
         self.admit = admit
         self.vacate = vacate
         self.introductions = introductions
@@ -89,6 +92,7 @@ class Nodes:
         Raises: InvalidArgument, OperationFailed when it cannot join, ChannelClosed when it cannot be reached, NoLeader.
         """
         state = self._state
+        self._claim.refuse_other_nodes()
         doubt = state.recovery.doubt
         if doubt.suspects_files and doubt.needs_operator:  # The new node would confirm whatever this one tells it.
             raise OperationFailed(doubt.refusal())
@@ -364,9 +368,16 @@ class Nodes:
         """Return the channel on which another cluster invites this node."""
         return serve_question(partial(self._join, hello), self._tasks, "joining a cluster", error_field="error")
 
+    def obstacle_to_joining(self, topology_id: str) -> str:
+        """Return why this node cannot join the cluster with an id, or "" if it can."""
+        return self._state.obstacle_to_joining() or self._claim.obstacle_to_joining(topology_id)
+
     async def _join(self, hello: dict[str, Any]) -> dict[str, Any]:
         tag = topology.check_tag(str(hello.get("tag")))
-        response: dict[str, Any] = {"id": await self._state.begin_anew(str(hello.get("topology")), tag)}
+        topology_id = str(hello.get("topology"))
+        if obstacle := self.obstacle_to_joining(topology_id):
+            raise OperationFailed(obstacle)
+        response: dict[str, Any] = {"id": await self._state.begin_anew(topology_id, tag)}
         if self.introductions is not None:
             fingerprints = [str(fingerprint) for fingerprint in hello.get("certificates", ())]
             response["certificate"] = await self.introductions.meet_cluster(fingerprints)

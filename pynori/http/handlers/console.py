@@ -46,7 +46,6 @@ async def ensure_not_passive(request: Request, match: re.Match[str]) -> None:
 
 
 async def add_node(request: Request, match: re.Match[str]) -> None:
-    request.server.claim.refuse_other_nodes()
     await request.server.nodes.add(match["url"], match["tag"], match["watcher"] == "true")
 
 

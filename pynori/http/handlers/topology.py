@@ -144,7 +144,6 @@ async def add_node(request: Request) -> Response:
     """Add the node at an address to the cluster."""
     tag = request.text("tag") or None
     url = request.required("url")
-    request.server.claim.refuse_other_nodes()
     await request.server.nodes.add(url, tag, request.flag("watcher"))
     return Response(204)
 

@@ -200,7 +200,7 @@ async def replace_node(
         if is_other_node and any(tag_at_url in group.instances for group in _topologies(state).values()):
             raise InvalidArgument(f"the node at {url} is node {tag_at_url} of the cluster, and has databases")
         # Nothing changes unless the new node responds, and has a master key if it needs one.
-        response = await ask_node(url, SEED_OPERATION, {}, state.tls)
+        response = await ask_node(url, SEED_OPERATION, {"topology": state.topology_id}, state.tls)
         is_seeking = response.get("is_seeking")
         if (obstacle := response.get("obstacle")) and tag_at_url in ("", tag):
             raise OperationFailed(f"the node at {url} cannot join: {obstacle}")

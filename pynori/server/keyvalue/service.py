@@ -223,6 +223,7 @@ class KvService(Service):
 
     async def announce(self, address: str) -> None:
         """Take the address at which the server now listens for gRPC. A single node serves keys when this returns."""
+        self._claim.note_address(address)  # The settings may have left its host or port open.
         self._address = address
         self._may_register.set()
         self._changed.set()

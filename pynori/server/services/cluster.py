@@ -17,8 +17,9 @@ from typing import Any
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
+from pynori.cluster.consensus.store import Changed
 from pynori.cluster.membership.swim_types import Liveness
-from pynori.cluster.model import topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.recovery.claims import CLAIM_ADVICE, Claim
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.replica import HAS_LEFT, HAS_LEFT_ADVICE
@@ -54,7 +55,12 @@ class ClusterService(Service):
 
     async def open(self) -> None:
         self._state.listen_to_nodes(self._claim.note_membership)
+        self._state.listen(self._note_rpc_addresses)
         self._claim.note_membership()
+
+    def _note_rpc_addresses(self, changed: Changed) -> None:
+        if ("cluster", keyvalue.NODES) in changed:
+            self._claim.note_membership()
 
     async def stop(self) -> None:
         self._claim.close()

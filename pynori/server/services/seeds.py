@@ -6,7 +6,7 @@ asks that cluster's leader to add it.
 If no seed has a cluster yet, exactly one node must found it. Every node reveals its own seeds, so all of them see the
 same graph of who names whom. A node founds the cluster only if every node that it reaches in that graph has responded,
 all of them reach it in turn, and its id is the lowest. A seed that is down may belong to the real cluster, so the
-others wait for it.
+others wait for it. A node whose address another cluster claims founds none (`cluster/recovery/claims.py`).
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.recovery.claims import Claim
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
 from pynori.cluster.state.questions import ask_node, serve_question
@@ -40,7 +41,7 @@ class _SeedResponse(msgspec.Struct):
     is_seeking: bool = False
     leader: str = ""  # the URL of the node that adds others; "": none is known now
     error: str = ""  # why the caller was not added
-    obstacle: str = ""  # why this node cannot join another cluster
+    obstacle: str = ""  # why this node cannot join the caller's cluster
     shards_in_doubt: list[int] = []  # its replicas of these may be old or lost
 
 
@@ -48,12 +49,18 @@ class Seeds(Service):
     """Joins this node to the cluster of its seeds, and responds to nodes that name this one."""
 
     def __init__(
-        self, state: ClusterState, nodes: Nodes, seeds: tuple[str, ...], shards_in_doubt: Callable[[], list[int]]
+        self,
+        state: ClusterState,
+        nodes: Nodes,
+        claim: Claim,
+        seeds: tuple[str, ...],
+        shards_in_doubt: Callable[[], list[int]],
     ) -> None:
         """`shards_in_doubt` returns the key-value shards whose replicas on this node may be old or lost."""
         self._shards_in_doubt = shards_in_doubt
         self._state = state
         self._nodes = nodes
+        self._claim = claim
         self._seeds = seeds
         self._is_seeking = bool(seeds) and not self._has_cluster()
         self.is_settled = not self._is_seeking  # it is in the cluster in which it stays
@@ -126,6 +133,7 @@ class Seeds(Service):
         seed_graph = {
             seed_response.id: {ids.get(seed, "") for seed in seed_response.seeds} for seed_response in responding
         }
+        self._claim.refuse_other_nodes()
         if not is_founder(self._state.server_id, seed_graph):
             raise OperationFailed("another seed node is to found the cluster, and has not done so")
         await self._found_cluster(len(seed_graph))
@@ -165,16 +173,20 @@ class Seeds(Service):
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Open the channel on which another node asks for this one's state or, if it gives its `url`, to be added."""
-        return serve_question(partial(self._respond, hello.get("url")), self._tasks, "response to a new node")
+        return serve_question(
+            partial(self._respond, hello.get("url"), hello.get("topology")), self._tasks, "response to a new node"
+        )
 
-    async def _respond(self, url: object) -> dict[str, Any]:
+    async def _respond(self, url: object, topology_id: object) -> dict[str, Any]:
         state = self._state
         is_alone = len(topology.nodes(state.topology)) == 1 and state.driver.is_alone
         leader = state.url if is_alone or state.driver.is_leader else state.driver.transport.url(state.driver.leader_id)
         is_seeking = self._is_seeking and not self._has_cluster()
-        response = _SeedResponse(
-            state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
-        )
+        response = _SeedResponse(state.server_id, list(self._seeds), is_seeking, leader or "")
+        if isinstance(topology_id, str):
+            response.obstacle = self._nodes.obstacle_to_joining(topology_id)
+        else:
+            response.obstacle = state.obstacle_to_joining()
         response.shards_in_doubt = self._shards_in_doubt()
         if state.was_removed or state.has_left:  # its cluster is elsewhere
             response.leader = ""

@@ -1,4 +1,4 @@
-"""A server without peers acknowledges nothing at an address that a running cluster counts as its member's."""
+"""A server that is not a member acknowledges nothing at an address that a running cluster counts as its member's."""
 
 import os
 import signal
@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 
 import pynori
+import pynori.kv
+from pynori.cluster.recovery.claims import CLAIMED as CLAIM_TEXT
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.recovery.member_marks import MemberMark, MemberMarks
 from pynori.errors import PynoriError
@@ -60,6 +62,10 @@ def suspended(*nodes: RestartableServer) -> Iterator[None]:
             node.process.send_signal(signal.SIGCONT)
 
 
+def health(node: RestartableServer) -> bytes:
+    return Endpoint(node.url).send("GET", "/health").body
+
+
 def leave_mark(url: str, peer_url: str) -> None:
     """Leave the mark of a stopped member on another directory, whose peer has no mark on this machine."""
     marks = MemberMarks(Path("/elsewhere"))
@@ -92,6 +98,69 @@ def test_another_spelling_or_memory_does_not_hide_a_member(start: Start, host: s
     lost.kill()
     with suspended(peer):
         assert CLAIMED in create(start(*options, url=lost.url.replace("127.0.0.1", host)), "Shop").body
+
+
+def test_seed_nodes_on_new_directories_form_no_second_cluster_until_the_first_has_stopped(start: Start) -> None:
+    *lost, survivor = start_cluster(start, 3)
+    for node in lost:
+        node.kill()
+    seeds = ",".join(node.url for node in lost)
+    with suspended(survivor):
+        empty = [start("--seed-nodes", seeds, url=node.url) for node in lost]
+        for node in empty:
+            wait_until(lambda node=node: f"seed nodes: {CLAIM_TEXT}".encode() in health(node))
+        assert all(create(node, "Shop").status >= 400 for node in empty)
+        survivor.kill()
+    wait_until(lambda: all(len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 2 for node in empty))
+    wait_until(lambda: create(empty[0], "Shop").status == 201)
+
+
+def test_a_claimed_seed_node_adds_no_node(start: Start) -> None:
+    peer, lost = start_cluster(start, 2)
+    lost.kill()
+    with suspended(peer):
+        empty = start(url=lost.url)
+        seeker = start("--seed-nodes", empty.url)
+        wait_until(lambda: CLAIMED in health(seeker))
+        assert CLAIMED in create(empty, "Shop").body
+
+
+def test_a_claimed_server_joins_no_other_cluster(start: Start) -> None:
+    peer, lost = start_cluster(start, 2)
+    lost.kill()
+    other = start()
+    with suspended(peer):
+        empty = start(url=lost.url)
+        with pytest.raises(Refused, match=CLAIMED.decode()):
+            Endpoint(other.url).ask("PUT", "/admin/cluster/node", url=empty.url)
+        assert CLAIMED in create(empty, "Shop").body
+
+    claim_file = empty.directory / "Shards" / "claimed"
+    wait_until(lambda: claim_file.exists() and claim_file.read_bytes())
+    peer.kill()
+    empty.kill()
+    empty.start()
+    with pytest.raises(Refused, match=CLAIMED.decode()):  # A call outlasts both processes.
+        Endpoint(other.url).ask("PUT", "/admin/cluster/node", url=empty.url)
+    assert empty.ask("POST", RESUME)["WasAbstaining"]
+    other.ask("PUT", f"/admin/cluster/node?url={empty.url}")
+
+
+def test_a_server_at_the_grpc_address_of_a_member_acknowledges_no_keys(start: Start) -> None:
+    rpc_address = f"127.0.0.1:{free_port()}"
+    peer = start("--rpc-addr", "127.0.0.1:0")
+    lost = start("--rpc-addr", rpc_address, "--seed-nodes", peer.url)
+
+    def is_marked_by_peer() -> bool:
+        marks = [mark for mark, is_running in MemberMarks(None).read() if is_running and mark.url == peer.url]
+        return any(f"http://{rpc_address}" in mark.rpc_urls.values() for mark in marks)
+
+    wait_until(is_marked_by_peer)
+    lost.kill()
+    empty = start("--rpc-addr", rpc_address)
+    assert CLAIMED in write_key(empty).body
+    with pytest.raises(PynoriError), pynori.kv.connect(rpc_address, timeout=1) as keys:
+        keys.put("lock", "owner")
 
 
 def test_a_new_server_is_served_at_once_after_a_cluster_and_keeps_its_writes_if_that_returns(start: Start) -> None:
