@@ -114,7 +114,7 @@ draws a new id, also a restore and one that takes over kept files.
 The header applies to the database in the path. It also applies to the one in the query key `name` of `/topology`,
 `/databases`, `/sharding/status` and the routes of `/admin/databases` and `/admin/resharding`, except for a creation.
 The command line sends it too, so a subcommand whose database is deleted ends with exit code 5, even if another one has
-taken the name. A RavenDB server cannot check this.
+taken the name. A RavenDB server cannot check this, nor can a node that refuses to tell the topology.
 
 A node that is asked for the identity without that header first catches up with its cluster. If it cannot within 2
 seconds, or within a lower `confirmWithinMs`, it responds with what it knows and `"IsUnconfirmed": true`.
@@ -163,8 +163,8 @@ names the `Rule`, its `UniqueFields`, and the `Id` of the document that has the 
 `ConcurrencyException`.
 
 `POST /bulk_docs/edit` serves the [updates](python-rules.md#writes-in-one-request) of `pynori.open`, and takes a request
-id. `pynori/documents/edits.py` defines its body, and `finds.py` the plan of the condition `pynori.find()`, by which that client queries.
-`POST /bulk_docs/upsert` does the same for `Collection.upsert`, with
+id. `pynori/documents/edits.py` defines its body, and `finds.py` the plan of the condition
+`pynori.find()`, by which that client queries. `POST /bulk_docs/upsert` serves `Collection.upsert`, with
 the `UpsertRequest` of `pynori/documents/unique_rules.py`.
 
 ## Errors

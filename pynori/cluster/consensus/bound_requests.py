@@ -19,6 +19,7 @@ from pynori.errors import DatabaseDoesNotExist
 from pynori.letters import to_lower
 
 FIELD: Final = "for_database"  # [name, id], beside the fields of the outermost command
+_ADMINISTRATION_PREFIXES: Final = ("database.", "sharding.", "strong.")  # of the commands whose `name` is a database's
 
 
 @dataclass(slots=True)
@@ -53,10 +54,11 @@ def with_binding(name: str, fields: Fields) -> Fields:
 
 
 def _database_of(name: str, fields: Fields) -> str:
-    """Return the name of the database whose content or definitions a command changes, or ""."""
+    """Return the name of the database that a command changes, or ""."""
     if name in ("once", "if_unchanged"):
         return _database_of(fields["name"], fields["fields"])
-    return str(fields.get("name" if name == "database.update" else "database") or "")
+    named = fields.get("name") if name.startswith(_ADMINISTRATION_PREFIXES) else None
+    return str(fields.get("database") or named or "")
 
 
 def check_binding(view: View, fields: Fields) -> Fields:

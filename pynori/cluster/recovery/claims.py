@@ -153,7 +153,7 @@ class Claim:
         sightings = self._marks.read()
         for url in self._urls:
             for mark in _former_members(sightings, url):
-                if self._succeeds(mark):
+                if self._succeeds(mark) and _reaches(mark.url, url, is_on_machine=True):  # not only at its gRPC address
                     self._marks.retire(mark)
             if self._directory is not None:
                 clear_member_slot(url, self._directory)
@@ -350,10 +350,12 @@ def _store_claim(path: Path, topology_id: str | None) -> None:
     """Durably write the file of a claim, or delete it if `topology_id` is None. Blocks."""
     path.parent.mkdir(exist_ok=True)
     if topology_id is not None:
-        with path.open("wb") as file:
+        temporary = path.with_suffix(".new")
+        with temporary.open("wb") as file:
             file.write(topology_id.encode("ascii", "replace"))
             file.flush()
             os.fsync(file.fileno())
+        temporary.replace(path)
     else:
         path.unlink(missing_ok=True)
     sync_directory(path.parent)

@@ -201,10 +201,10 @@ class Route:
         if len(request.fields.get(TOPOLOGY_ETAG, b"")) >= DIGITS_WITH_MODE and _is_client_ahead(request):
             return self._call_caught_up(request)
         reply = self._call_held(request) if request.listener.is_held() else self._dispatch(request)
-        if type(reply) is CoroutineType and request.database_name and CLUSTER in request.fields:
+        if type(reply) is CoroutineType and CLUSTER in request.fields and (name := _bound_name(request)):
             _, database_id = split_identity(request.fields[CLUSTER])
             if database_id:
-                return run_bound(request.database_name, database_id, reply)
+                return run_bound(name, database_id, reply)
         return reply
 
     def _call_held(self, request: Request) -> Reply:
