@@ -18,7 +18,7 @@ from pynori.backup.destinations import Folder, destination_at
 from pynori.backup.destinations_s3 import settings_at
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
-from pynori.client.http import HttpClient, with_query
+from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.runtime.net.address import parse_database_address, with_scheme
 from pynori.runtime.scheduling import threads
 
@@ -46,11 +46,25 @@ def place_of(backups: str) -> str | dict[str, Any]:
     return str(found) if isinstance(found, Folder) else settings_at(backups, os.environ)
 
 
+def state_of(client: HttpClient, state_path: str, id: int) -> Any:
+    """Return the state of a server's operation. Exit if the server does not know it."""
+    try:
+        return client.get_json(with_query(state_path, id=id))
+    except RequestFailed as error:
+        if error.status == 404 and not error.wire_name:  # A missing database has a message of its own.
+            end(
+                exit_codes.FAILED,
+                "the server no longer knows the operation, so it has been restarted or replaced. The operation may or "
+                "may not have finished. Check its result before you rely on it.",
+            )
+        raise
+
+
 def result_of(client: HttpClient, started: dict[str, Any], state_path: str, kill_path: str) -> dict[str, Any]:
     """Wait for a server's operation, and return its result. Exit if it fails, and cancel it on Ctrl-C."""
     id = started["OperationId"]
     try:
-        while (state := client.get_json(with_query(state_path, id=id)))["Status"] == "InProgress":
+        while (state := state_of(client, state_path, id))["Status"] == "InProgress":
             threads.sleep(limits.BACKUP_POLL_MS)
     except KeyboardInterrupt:
         client.close()

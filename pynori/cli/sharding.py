@@ -11,6 +11,7 @@ import click
 
 from pynori import limits
 from pynori.cli import columns, consistency, exit_codes
+from pynori.cli.backup_places import state_of
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
@@ -249,7 +250,7 @@ def _show_plan(plan: dict[str, Any]) -> None:
 def _follow(client: HttpClient, operation_id: int) -> Any:
     """Print the progress whenever it changes, and return the last state."""
     last_shown = ""
-    while (state := client.get_json(with_query("/operations/state", id=operation_id)))["Status"] == "InProgress":
+    while (state := state_of(client, "/operations/state", operation_id))["Status"] == "InProgress":
         if state["Progress"] and (progress := _progress(state["Progress"])) != last_shown:
             say(progress)
             last_shown = progress

@@ -143,7 +143,7 @@ class Server:
         self.state = state
         self.tasks = Tasks()
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
-        self.operations = Operations(clock, has_history=directory is not None and not directory.is_new)
+        self.operations = Operations(clock, has_history=True)  # Another server may have had this address.
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.query_threads = QueryThreads(settings.query_timeout_seconds * 1_000)
         self.turns = self.query_threads.shares.turns

@@ -11,6 +11,7 @@ from click.testing import CliRunner, Result
 import pynori
 from pynori import limits
 from pynori.cli import database, dumps, exit_codes, export, import_rows
+from pynori.cli.backup_places import result_of
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient, database_path
 from pynori.drill.launcher import PYNORI, LaunchedServer
@@ -138,3 +139,15 @@ def test_an_export_names_the_deletion_that_cuts_it(url) -> None:
         _, message = process.communicate()
     assert process.returncode == exit_codes.NOT_FOUND
     assert b"deleted while it was being read" in message
+
+
+def test_a_command_does_not_take_the_operation_of_another_server_for_its_own(capsys) -> None:
+    path = "/admin/operations/next-operation-id"
+    with LaunchedServer("--run-in-memory", "--url=http://127.0.0.1:0") as other, HttpClient(other.url) as client:
+        other_id = client.get_json(path)["Id"]
+    with LaunchedServer("--run-in-memory", "--url=http://127.0.0.1:0") as later, HttpClient(later.url) as client:
+        assert client.get_json(path)["Id"] > other_id
+        with pytest.raises(SystemExit) as ending:
+            result_of(client, {"OperationId": other_id}, "/operations/state", "/admin/operations/kill")
+    assert ending.value.code == exit_codes.FAILED
+    assert "may or may not have finished" in " ".join(capsys.readouterr().err.split())

@@ -131,7 +131,7 @@ def test_keys_that_give_one_id_are_rejected(run, tmp_path, monkeypatch):
     assert "6 rows, 3 will be rejected" in run(source, "--dry-run")
     output = run(source, code=8)
     assert "3 documents stored, 3 rows rejected" in output and "an earlier row has the id 't/DqW4' too" in output
-    assert [run.stored(id)["n"] for id in ("t/dqw4", "t/1", "t/AAAB")] == [1, 3, 4]
+    assert [run.stored(id)["n"] for id in ("t/dQw4", "t/1", "t/AAAB")] == [1, 3, 4]
     assert "3 rows would get the id of an earlier row" in run(source, "--id-field", "id", "--replace", code=1)
 
 

@@ -38,7 +38,6 @@ class DataDirectory:
     def __init__(self, path: Path, lock: int) -> None:
         self.path = path
         self._lock = lock
-        self.is_new = not filesystem.exists(self.system)  # no server has run on it
 
     @classmethod
     def acquire(cls, path: Path) -> DataDirectory:
