@@ -54,8 +54,8 @@ def state_of(client: HttpClient, state_path: str, id: int) -> Any:
         if error.status == 404 and not error.wire_name:  # A missing database has a message of its own.
             end(
                 exit_codes.FAILED,
-                "the server no longer knows the operation, so it has been restarted or replaced. The operation may or "
-                "may not have finished. Check its result before you rely on it.",
+                "the server no longer knows the operation, as after a restart. The operation may or may not have "
+                "finished. Check its result before you rely on it.",
             )
         raise
 

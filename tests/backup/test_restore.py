@@ -247,7 +247,9 @@ def test_a_restore_that_ends_half_way_leaves_no_database(tmp_path: Path, monkeyp
                 ending.append(asyncio.create_task(api.server.databases.delete(["half"], hard=False)))
                 await asyncio.sleep(0)
             else:
-                await api.json("POST", "/admin/operations/kill?id=1", status=204)
+                await api.json(
+                    "POST", f"/admin/operations/kill?id={api.server.operations.details()[0]['Id']}", status=204
+                )
             may_go_on.set()
             await asyncio.gather(*ending)
             assert "half" not in api.server.databases.names() and not (tmp_path / "data/Databases/half").exists()

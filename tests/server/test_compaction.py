@@ -169,5 +169,5 @@ def test_no_id_of_an_operation_is_used_again_after_a_restart(with_server: WithSe
 
     for _ in range(3):
         with_server(steps, False)
-    assert ids[0] == (1, 1)
+    assert ids[0][1] == 1
     assert all(first < second < third for first, second, third in zip(*ids, strict=True))
