@@ -2,7 +2,7 @@
 
 from pynori_core.documents import Batch, DocumentSnapshot
 from pynori_core.encoding import Document
-from pynori_core.storage import Transaction
+from pynori_core.storage import ReadTxn, WriteTxn
 
 def hour_now() -> int:
     """Return the present time as the use of an index is recorded, in hours."""
@@ -21,7 +21,7 @@ def touch_batch(collection_key: bytes, number: int, hour: int) -> Batch:
 def drop_batch(collection_key: bytes, number: int) -> Batch:
     """Return a batch that deletes some entries of an index, and its record with the last of them."""
 
-def check_value_indexes(owner: Transaction) -> list[str]:
+def check_value_indexes(owner: ReadTxn | WriteTxn) -> list[str]:
     """Return the findings about the value indexes of the database in a transaction's environment."""
 
 class Run:

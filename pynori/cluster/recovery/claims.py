@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import os
 from pathlib import Path
 
 from pynori import limits
@@ -37,6 +36,7 @@ from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard, with_scheme
 from pynori.runtime.net.sockets import is_listened_at
 from pynori.runtime.reporting import log
+from pynori.runtime.system.host import sync_file
 from pynori.runtime.time.clock import Clock
 from pynori.upgrade.cluster.member_slots import clear_member_slot, read_member_slot
 
@@ -354,7 +354,7 @@ def _store_claim(path: Path, topology_id: str | None) -> None:
         with temporary.open("wb") as file:
             file.write(topology_id.encode("ascii", "replace"))
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         temporary.replace(path)
     else:
         path.unlink(missing_ok=True)
