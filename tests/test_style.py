@@ -136,6 +136,12 @@ def test_names_have_one_lower_case() -> None:
     assert not violations, "\n".join(violations)
 
 
+def test_query_keys_are_asked_for_in_lower_case() -> None:
+    """A request has its query keys in lower case, so any other spelling would always give the default."""
+    capitalized_key = re.compile(r'request\.(number|flag|text|texts|required)\(\s*"\w*[A-Z]')
+    assert not matching_lines(capitalized_key, [path for path in SOURCES if path.is_relative_to(ROOT / "pynori")])
+
+
 def test_the_manual_uses_standard_words() -> None:
     """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
     pages = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]

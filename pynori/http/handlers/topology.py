@@ -75,7 +75,7 @@ async def _confirm_database(request: Request, name: str) -> Response:
 
     A node without a majority may still serve the database. It responds too, and says that it could not make sure.
     """
-    wait_ms = min(request.number("confirmWithinMs", _CONFIRM_MS_MAX), _CONFIRM_MS_MAX)
+    wait_ms = min(request.number("confirmwithinms", _CONFIRM_MS_MAX), _CONFIRM_MS_MAX)
     try:
         async with asyncio.timeout(wait_ms / 1_000):
             await request.server.state.driver.read_barrier()
