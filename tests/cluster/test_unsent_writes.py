@@ -68,6 +68,23 @@ def test_a_node_that_is_added_while_it_is_down_merges_only_unsent_writes(tmp_pat
     run(tmp_path, steps)
 
 
+def test_received_writes_that_no_heartbeat_has_reported_are_not_taken_for_unsent_ones(tmp_path):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await ask(a, "PUT", f"{DB}/docs?id=shared", {}, 201)
+        await until(lambda: stored(c, "shared"))
+        written = a.server.databases.find("db").database.get("shared").change_vector
+        assert c.server.databases.find("db").database.change_vector != written
+        await a.server.databases.set_disabled("db", True)
+        await until(lambda: c.server.databases.look_up("db")[0] is None)
+        async with c.server.databases.turn("db"):
+            assert not await c.server.databases.files.has_more("db", written)
+            assert await c.server.databases.files.has_more("db", "")
+
+    run(tmp_path, steps)
+
+
 def test_unsent_writes_are_not_overwritten_by_the_copy_of_a_strong_database(tmp_path, monkeypatch):
     async def steps(cluster):
         a, c, folder = await remove_silent_node(cluster, monkeypatch)

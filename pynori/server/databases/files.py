@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from pynori_core.base import EngineError
@@ -195,6 +196,13 @@ class DatabaseFiles:
         deletion = self._state.files.kept_on(name).get(self._state.node_tag)
         return None if deletion is None else path / f"{_REPLACES}{abs(deletion)}"
 
+    def awaits_decision(self, name: str) -> bool:
+        """Return whether an added instance has yet to decide what becomes of the kept folder of an earlier one."""
+        if not self._state.files.is_unmade(name) or (path := self.path(name)) is None:
+            return False
+        mark = self._successor_mark(name, path)
+        return mark is not None and not filesystem.exists(mark)
+
     async def must_put_aside(self, name: str) -> bool:
         """Return whether a new instance of a closed database would rename its folder. Raises OperationFailed."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
@@ -236,15 +244,13 @@ class DatabaseFiles:
         if (covered := files.kept_covered(name)) is None:
             # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
             return None if files.kept_on(name).get(self._state.node_tag, 0) > 0 else False
-        if (vector := await self._read_stored_vector(name)) is None:
-            return None
-        return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(vector))
+        return await self._find_items_beyond(name, covered)
 
-    async def _read_stored_vector(self, name: str) -> str | None:
-        """Return the change vector that an existing folder stores, also if its database has become strong since."""
-        path = self.path(name)
-        assert path is not None
-        return await self._read_closed(name, path, lambda database: database.change_vector)
+    async def _find_items_beyond(self, name: str, covered: str) -> bool | None:
+        """Return whether a closed database has an item that a change vector lacks, or None if it cannot be read."""
+        if (path := self.path(name)) is None or not filesystem.exists(path):
+            return False
+        return await self._read_closed(name, path, partial(_has_items_beyond, covered=covered))
 
     async def _open(self, name: str, path: Path) -> Database:
         if not filesystem.exists(path):
@@ -322,10 +328,7 @@ class DatabaseFiles:
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
-        own_vector = await self.read_vector(name)
-        return own_vector is None or not change_vectors.covers(
-            change_vectors.read(covered), change_vectors.read(own_vector)
-        )
+        return await self._find_items_beyond(name, covered) is not False
 
     async def read_vector(self, name: str) -> str | None:
         """Return the change vector of a closed database: "" without files, None if they cannot be read."""
@@ -371,7 +374,7 @@ class DatabaseFiles:
         try:
             database = await self._open(name, path)
             try:
-                return read(database)
+                return await asyncio.to_thread(read, database)
             finally:
                 await database.close()
         except (EngineError, PynoriError, OSError) as error:
@@ -426,6 +429,20 @@ class DatabaseFiles:
             self.copies.kept_folders |= {
                 path for path in filesystem.glob(self._directory, "*") if PUT_ASIDE.fullmatch(path.name)
             }
+
+
+def _has_items_beyond(database: Database, covered: str) -> bool:
+    """Return whether replication would send anything to an instance with the change vector `covered`. This blocks.
+
+    Comparing the two vectors is not enough. An instance counts the items that it receives in its own entry too, and the
+    others learn of that only with its next heartbeat.
+    """
+    position = change_vectors.read(covered).get(database.id, 0)
+    while True:
+        outgoing = database.outgoing(position, covered, items_max=1, bytes_max=1)
+        if outgoing.items or outgoing.ended:
+            return bool(outgoing.items)
+        position = outgoing.last_etag
 
 
 def _create_mark(mark: Path) -> None:

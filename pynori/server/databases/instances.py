@@ -222,6 +222,7 @@ class Instances:
         opened, failure = self._databases.look_up(key)
         if opened is not None:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
+            is_another |= self._files.awaits_decision(opened.name)  # It was removed and added again while open.
             is_seal_outdated = opened.is_retired != opened.is_sealed
             needs_new_id = opened.group_id in self._files.copies.set_back_to
             needs_new_id |= opened.database.directory is not None and self._files.copies.is_forgetful_only_voter(key)
