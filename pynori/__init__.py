@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from pynori.api.aio_parts import AsyncAttachments, AsyncCounters, AsyncSelection, AsyncTimeSeries
     from pynori.api.aio_session import AsyncLazy, AsyncSession
     from pynori.api.batch import Batch
+    from pynori.api.catalog import Declarations
     from pynori.api.collection import Collection
     from pynori.api.computed import Computed
     from pynori.api.conflicts import ConflictedDocument, ConflictVersion
@@ -61,6 +62,7 @@ __version__ = "0.5.0"
 __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "marked", "schema_of", "decimal_of", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport", "Unique", "Duplicates",
+    "Declarations",
     "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match", "Formerly",
     "Aggregate", "Count", "CountDistinct", "Sum", "Avg", "Min", "Max",
     "Year", "Month", "Day", "Hour", "Length", "Substring",
@@ -79,7 +81,7 @@ _MODULES = {
     "document": "Document", "hooks": "DocumentEvent Hooks QueryEvent", "results": "Results", "session": "Lazy Session",
     "snapshot": "Scan Snapshot", "watch": "Change Watch", "records": "WriteResult", "models": "register_type",
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
-    "mapping.history": "Formerly marked",
+    "mapping.history": "Formerly marked", "catalog": "Declarations",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",

@@ -97,12 +97,12 @@ def unique(folder: Path) -> None:
                 for number in itertools.islice(numbers, CALLS):
                     users.put(user(number))
 
-            def put_checked(db: pynori.Database = first, users: pynori.Collection[User] = checked) -> None:
-                put_into(users)
-                db.query("from index 'Unique/Users/email' limit 0")  # its indexing belongs to it
-
             compare(
-                f"put with a unique field, in {place}", CALLS, put_checked, "plain put", lambda u=unchecked: put_into(u)
+                f"put with a unique field, in {place}",
+                CALLS,
+                lambda u=checked: put_into(u),
+                "plain put",
+                lambda u=unchecked: put_into(u),
             )
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 from pynori.api.aio_calls import AsyncWatch, Calls, admit, awaited, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
-from pynori.api.collection import UniqueFields, collection_of
+from pynori.api.collection import IndexedFields, UniqueFields, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
 from pynori.api.precedence import Precedence
@@ -58,6 +58,7 @@ class AsyncDatabase:
     resolve_conflict = awaited(Database.resolve_conflict, "write")
     put_index = awaited(Database.put_index, "write", in_thread=True)
     delete_index = awaited(Database.delete_index, "write", in_thread=True)
+    catalog = awaited(Database.catalog, in_thread=True)
     indexes = awaited(Database.indexes)
     index_state = awaited(Database.index_state)
     reset_index = awaited(Database.reset_index, "write", in_thread=True)
@@ -91,22 +92,31 @@ class AsyncDatabase:
         await self.close()
 
     @overload
-    def collection(self, kind: str, *, unique: UniqueFields = ()) -> AsyncCollection[Document]: ...
+    def collection(
+        self, kind: str, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> AsyncCollection[Document]: ...
     @overload
     def collection(
-        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
-        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
-        self, kind: type[Any] | UnionType, name: str | None = None, *, unique: UniqueFields = ()
+        self,
+        kind: type[Any] | UnionType,
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
     ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
-    def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> AsyncCollection[Any]:
-        made = collection_of(self.sync.connected, kind, name, unique)
+    def collection(
+        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> AsyncCollection[Any]:
+        made = collection_of(self.sync.connected, kind, name, unique, indexes)
         self.sync.connected.bindings.note(made.model.collection, made.name)
         return AsyncCollection(made, self._calls)
 

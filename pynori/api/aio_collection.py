@@ -27,7 +27,7 @@ from pynori.api.querying.fields import Condition, Field, Fields
 from pynori.api.querying.selection import Match
 from pynori.api.records import Written
 from pynori.api.results import Results
-from pynori.api.unique import Duplicates
+from pynori.api.unique import Duplicates, Unique
 from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 if TYPE_CHECKING:
@@ -233,8 +233,8 @@ class AsyncCollection[T]:
         return await self._calls.run(rename, "long write", in_thread=True)
 
     @like(Collection.duplicates)
-    async def duplicates(self) -> list[Duplicates]:
-        return await self._calls(self.sync.duplicates)
+    async def duplicates(self, on: str | Sequence[str] | Unique | None = None) -> list[Duplicates]:
+        return await self._calls(partial(self.sync.duplicates, on))
 
     @like(Collection.attachments)
     def attachments(self, id: Key) -> AsyncAttachments:

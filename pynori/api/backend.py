@@ -49,6 +49,7 @@ from pynori.runtime.time.backoff import Backoff
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
+    from pynori.documents.catalog import Catalog, CatalogChange
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
@@ -615,7 +616,12 @@ class Backend(ABC):
         return None
 
     @abstractmethod
-    def declare_rule(self, rule: UniqueRule) -> None: ...
+    def catalog(self, collection: str = "") -> Catalog:
+        """Return the catalog, or only the entry of one collection."""
+
+    @abstractmethod
+    def change_catalog(self, change: CatalogChange) -> None:
+        """Change the catalog, for all writes that begin after this call. On a server it needs an administrator."""
 
     # ---- what only an embedded database offers
 

@@ -20,6 +20,7 @@ from pynori import limits
 from pynori.api import edits, frameworks, keys, queries
 from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
+from pynori.api.catalog import index_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode, members_of
 from pynori.api.documents import Documents
@@ -33,7 +34,7 @@ from pynori.api.results import Results
 from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
-from pynori.api.unique import Duplicates, Unique, find_duplicates, reading_check, rule_of, rules_on
+from pynori.api.unique import Duplicates, Unique, duplicates_under, reading_check, rule_of, rules_on
 from pynori.api.unique_renames import note_renames
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
 
 _SAFE_ID_LENGTH = limits.ID_SIZE_BYTES_MAX // 4  # This many characters fit into an id, whatever their size in UTF-8.
 UniqueFields = Sequence[str | Sequence[str] | Unique] | Unique
+type IndexedFields = Sequence[str | Field | Sequence[str | Field]]
 
 
 class Table(Protocol):
@@ -427,13 +429,20 @@ class Collection[T]:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
         return upsert.run(lambda: upsert.put_under(key, partial(self._put_by_key, value, members, key)))
 
-    def duplicates(self) -> list[Duplicates]:
-        """Return the groups of documents that share a unique value, such as those from before the declaration.
+    def duplicates(self, on: str | Sequence[str] | Unique | None = None) -> list[Duplicates]:
+        """Return the groups of documents that share a value which is unique, or is to become so.
 
-        This reads the whole collection with shards, with more than 20,000 duplicates, and for a unique field that has a
-        default or former names, or that its class converts.
+        Args:
+            on: What to look at, written like one entry of `unique=`. Default: the collection's unique rules, which
+                documents can break only if they are older than the rule, or have come by replication.
         """
-        return find_duplicates(self.documents)
+        if on is not None:
+            return duplicates_under(self.documents, [rule_of(self.documents, on)])
+        entry = self._database.backend.catalog(self.name).entry(self.name)
+        pending = [rule for rule in self._declared_rules if rule in self._database.pending_declarations()]
+        return duplicates_under(
+            self.documents, [*entry.rules, *(rule for rule in pending if not entry.stored_form(rule))]
+        )
 
     @ordered("_database")
     def put_many(
@@ -791,9 +800,9 @@ def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], obj
 
 
 def collection_of(
-    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = ()
+    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = (), indexes: IndexedFields = ()
 ) -> Collection[Any]:
-    """Build a collection and record its unique fields. `Database.collection` describes the arguments."""
+    """Build a collection and record its declarations. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
@@ -801,11 +810,14 @@ def collection_of(
     else:
         model = model_of(kind)
         made = Collection(database, name or model.collection or "", model)
+    if indexes:
+        listed = [indexes] if isinstance(indexes, str) else indexes
+        database.note_declarations([index_of(made.documents, entry) for entry in listed])
     if unique:
         entries = [unique] if isinstance(unique, str | Unique) else unique
         rules = [rule_of(made.documents, entry) for entry in entries]
         made._declared_rules = rules
-        database.note_unique(rules)
+        database.note_declarations(rules)
         for rule in rules:
             if (check := reading_check(made.documents, rule)) is not None:
                 database.note_check(rule, check)

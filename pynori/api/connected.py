@@ -44,6 +44,7 @@ from pynori.runtime.time.clock import SystemClock
 if TYPE_CHECKING:
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
+    from pynori.documents.catalog import Declaration
     from pynori.documents.unique_rules import UniqueRule
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
@@ -144,14 +145,17 @@ class Connected(Locked):
     the backend is closed.
     """
 
-    def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # The lock guards the changes of the attributes from `unique` to `_checks`.
+    def __init__(
+        self, backend: Backend, options: Options, store_declaration: Callable[[Connected, Declaration], None]
+    ) -> None:
+        super().__init__()  # The lock guards the changes of the attributes from `declarations` to `_checks`.
         self.options = options
-        # The unique fields that this program has declared, and whether each declaration is stored yet.
-        self.unique: dict[UniqueRule, bool] = {}
+        self._store_declaration = store_declaration
+        # What this program has declared, and whether each declaration is stored yet.
+        self.declarations: dict[Declaration, bool] = {}
         self._reviews: dict[tuple[str, RulesReview], bool] = {}  # With its folded collection: whether it has run.
         self._has_declared = True  # Neither a declaration nor a review is pending.
-        self._failed_rules: frozenset[UniqueRule] = frozenset()  # Only their own collections try them again.
+        self._failed_rules: frozenset[Declaration] = frozenset()  # Only their own collections try them again.
         self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
@@ -203,7 +207,7 @@ class Connected(Locked):
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        pending = [rule for rule, is_stored in self.unique.copy().items() if not is_stored]
+        pending = self.pending_declarations()
         return reconnect, (self.backend.current_location(), self.options, pending, self.backend.identity())
 
     def running_transaction(self) -> Running | None:
@@ -399,17 +403,30 @@ class Connected(Locked):
                 if not any(newer.covers(rule) and not older.covers(renamed) for renamed, newer in checks.items())
             }
 
-    def note_unique(self, rules: Iterable[UniqueRule]) -> None:
+    def note_declarations(self, declarations: Iterable[Declaration]) -> None:
         """Remember some declarations, which `declare` stores at the latest before the next write.
 
-        A repeated one counts too. Only the database knows its rules, since any program may have deleted one.
+        A repeated one counts too. Only the database knows its catalog, since an administrator may have changed it.
         """
         with self._lock:
-            for rule in rules:
-                if rule not in self.unique:
-                    self._reviews.update({key: False for key in self._reviews if key[0] == folded(rule.collection)})
-                self.unique[rule] = False
+            for declaration in declarations:
+                if declaration not in self.declarations:
+                    collection = folded(declaration.collection)
+                    self._reviews.update({key: False for key in self._reviews if key[0] == collection})
+                self.declarations[declaration] = False
             self._update_has_declared()
+
+    def forget_declarations(self, declarations: Sequence[Declaration]) -> None:
+        """Give up those of some declarations that are not stored."""
+        with self._lock:
+            for declaration in declarations:
+                if not self.declarations.get(declaration, True):
+                    del self.declarations[declaration]
+                    self._checks = {rule: check for rule, check in self._checks.items() if rule != declaration}
+            self._update_has_declared()
+
+    def pending_declarations(self) -> list[Declaration]:
+        return [declaration for declaration, is_stored in self.declarations.copy().items() if not is_stored]
 
     def note_review(self, collection: str, review: RulesReview) -> None:
         """Have `declare` pass the stored rules of a collection to a function once, and again after a new rule."""
@@ -432,23 +449,23 @@ class Connected(Locked):
                 self._update_has_declared()
 
     def _update_has_declared(self) -> None:
-        self._has_declared = all(self.unique.values()) and all(self._reviews.values())
+        self._has_declared = all(self.declarations.values()) and all(self._reviews.values())
 
     @property
     def has_declared(self) -> bool:
-        """Whether all declarations of unique fields are stored, and all reviews have run."""
+        """Whether all declarations are stored, and all reviews have run."""
         return self._has_declared
 
     def declare(self, *collections: str) -> None:
         """Store the declarations that are not stored yet. Raise only the error of one for these collections."""
         if self._has_declared:
             return
-        for rule in [rule for rule, is_stored in self.unique.copy().items() if not is_stored]:
+        for rule in self.pending_declarations():
             is_needed = folded(rule.collection) in map(folded, collections)
             if rule in self._failed_rules and not is_needed:
                 continue
             try:
-                self.backend.declare_rule(rule)
+                self._store_declaration(self, rule)
             except PynoriError:
                 with self._lock:
                     self._failed_rules |= {rule}
@@ -456,7 +473,7 @@ class Connected(Locked):
                     raise
                 continue
             with self._lock:
-                self.unique[rule] = True
+                self.declarations[rule] = True
                 self._failed_rules -= {rule}
         self._run_reviews()
         with self._lock:
@@ -488,7 +505,7 @@ class Connected(Locked):
     def unique_rules(self, collection: str) -> list[UniqueRule]:
         """Return the unique rules of a collection, whichever program has declared them."""
         self.declare(collection)
-        return [rule for rule in self.backend.unique_rules() if folded(rule.collection) == folded(collection)]
+        return list(self.backend.catalog(collection).entry(collection).rules)
 
     @property
     def is_known_to_expire(self) -> bool:

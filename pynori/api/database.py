@@ -11,15 +11,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
+from pynori.api.catalog import Declarations, declare, list_declarations, remove_declaration
 from pynori.api.closing import Closing
-from pynori.api.collection import Collection, UniqueFields, collection_of
+from pynori.api.collection import Collection, IndexedFields, UniqueFields, collection_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -33,7 +33,7 @@ from pynori.api.snapshot import Scan, Snapshot
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
-from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError, with_our_errors
+from pynori.errors import CollectionMismatch, DuplicateValue, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Database(Closing):
     read: Callable[[str], Stored | None]
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        self._use(Connected(backend, options))
+        self._use(Connected(backend, options, declare))
 
     def _use(self, connected: Connected) -> None:
         trace_if_wanted()
@@ -110,16 +110,29 @@ class Database(Closing):
         return self.backend.database_id()
 
     @overload
-    def collection(self, kind: str, *, unique: UniqueFields = ()) -> Collection[Document]: ...
-    @overload
-    def collection(self, kind: type[T], name: str | None = None, *, unique: UniqueFields = ()) -> Collection[T]: ...
-    @overload
-    def collection(self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = ()) -> Collection[T]: ...
+    def collection(
+        self, kind: str, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> Collection[Document]: ...
     @overload
     def collection(
-        self, kind: type[Any] | UnionType, name: str | None = None, *, unique: UniqueFields = ()
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> Collection[T]: ...
+    @overload
+    def collection(
+        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> Collection[T]: ...
+    @overload
+    def collection(
+        self,
+        kind: type[Any] | UnionType,
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
     ) -> Collection[Any]: ...
-    def collection(self, kind: Any, name: str | None = None, *, unique: UniqueFields = ()) -> Collection[Any]:
+    def collection(
+        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+    ) -> Collection[Any]:
         """Return a collection. It needs no creating: a collection exists as soon as it has a document.
 
         Args:
@@ -127,15 +140,23 @@ class Database(Closing):
                 pydantic model. A union of classes, such as `Cat | Dog`, stores each object with its class.
             name: The collection name for a class. Default: the plural of the class name, such as `Products`.
             unique: Fields whose values must be unique in the collection. A tuple of fields is unique as a
-                combination, and `Unique` adds options. The declaration is stored, and applies to all later writes.
+                combination, and `Unique` adds options. The rule is stored, and binds every client from then on.
+            indexes: Fields to index now, instead of when a query recurs. A tuple of up to four makes one index, and
+                `"-created"` is in descending order.
+
+        Raises:
+            DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
         """
-        made = collection_of(self.connected, kind, name, unique)
+        made = collection_of(self.connected, kind, name, unique, indexes)
         self.connected.bindings.note(made.model.collection, made.name)
-        if unique:
-            # A program that only reads may lack the right to declare. Its first write would try again, and report the
-            # error.
-            with suppress(PynoriError):
+        if unique or indexes:
+            try:
                 self.connected.declare(made.name)
+            except DuplicateValue:
+                self.connected.forget_declarations(made._declared_rules)
+                raise
+            except PynoriError:
+                pass  # A program that only reads may lack the right. Its first write tries again, and gets the error.
         return made
 
     # ---- reads
@@ -543,8 +564,17 @@ class Database(Closing):
 
     @shielded("connected")
     def delete_index(self, name: str) -> None:
-        """Delete an index. An automatic index is rebuilt by the next query that needs it."""
-        self.backend.delete_index(name)
+        """Delete an index, or remove a unique rule or a declared index by its name in `catalog`.
+
+        An automatic index is rebuilt by the next query that needs it.
+        """
+        if not remove_declaration(self.backend, name):
+            self.backend.delete_index(name)
+
+    def catalog(self) -> dict[str, Declarations]:
+        """Return the unique rules and the declared indexes of each collection that has some."""
+        self.connected.declare()
+        return list_declarations(self.backend)
 
     def indexes(self) -> dict[str, dict[str, Any]]:
         """Return the definitions of all static and automatic indexes, by name."""

@@ -7,13 +7,11 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from pynori.api.backend import Backend, Operations, Transaction
 from pynori.api.records import ReceivedResult
-from pynori.api.unique import stored_form
 from pynori.documents.wire import ExpiryResult
 from pynori.errors import ReadOnly
 
 if TYPE_CHECKING:
     from pynori.documents.guards import PrecedenceRequest
-    from pynori.documents.unique_rules import UniqueRule
 
 # Any other method of `Operations` counts as a write.
 _READING_OPERATIONS = frozenset((
@@ -35,7 +33,7 @@ class ReadOnlyBackend(Backend):
         raise ReadOnly(self.refusal)
 
     put = edit = upsert = increment = stage = new_id = new_ids = _refuse
-    put_indexes = delete_index = checkpoint = worker_socket = _refuse
+    change_catalog = put_indexes = delete_index = checkpoint = worker_socket = _refuse
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         if transaction.commands:
@@ -50,10 +48,6 @@ class ReadOnlyBackend(Backend):
     def take_precedence(self, request: PrecedenceRequest) -> str:
         """Give no precedence, so that a reader never makes writers wait."""
         return ""
-
-    def declare_rule(self, rule: UniqueRule) -> None:
-        if stored_form(rule, self.unique_rules()) is None:
-            self._refuse()
 
 
 class _ReadOnlyOperations:

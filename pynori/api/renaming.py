@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.api import schemas
 from pynori.api.backend import Command, Operations, Transaction
+from pynori.api.catalog import declare
 from pynori.api.connected import Connected
 from pynori.api.document import METADATA, Document, body_of, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
@@ -44,6 +45,7 @@ from pynori.api.querying.selection import Selection
 from pynori.api.querying.writing import pause
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.unique_values import quick_value_of
+from pynori.documents.catalog import CatalogChange
 from pynori.documents.numbers import id_prefix
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import (
@@ -331,8 +333,8 @@ def _require_right_to_rules(database: Connected, name: str) -> None:
 
 def _copy_rules(database: Connected, old_name: str, new_name: str) -> None:
     """Give the new name the unique fields of the old one, and its schema unless it has its own."""
-    for rule in database.unique_rules(old_name):
-        database.backend.declare_rule(replace(rule, collection=new_name))
+    for declaration in database.backend.catalog(old_name).entry(old_name).declarations:
+        declare(database, replace(declaration, collection=new_name))
     operations = database.backend.operations
     definition = _schema_of(operations, old_name)
     if definition is not None and _schema_of(operations, new_name) is None:
@@ -345,7 +347,8 @@ def _remove_rules(database: Connected, name: str, kept_rules: Sequence[UniqueRul
     if _schema_of(backend.operations, name) is not None:
         _store_schema(backend.operations, name, None)
     kept_paths = [rule.paths for rule in kept_rules]
-    unique_names = {folded(rule.name) for rule in database.unique_rules(name) if rule.paths not in kept_paths}
+    if names := tuple(rule.name for rule in database.unique_rules(name) if rule.paths not in kept_paths):
+        backend.change_catalog(CatalogChange(name, removed=names))
     for index_name in (definition["Name"] for definition in backend.indexes()):
-        if folded(index_name) in unique_names or index_name.startswith(index_prefix(name)):
+        if index_name.startswith(index_prefix(name)):
             backend.delete_index(index_name)

@@ -1,11 +1,10 @@
-"""Turns what a program declares in `unique=` into rules, stores them, and lists the duplicates from before them.
+"""Turns what a program declares in `unique=` into rules, and lists the documents that break a rule.
 
 The database enforces the rules (`documents/unique_rules.py`).
 """
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Generator, Hashable, Iterable, Sequence
 from contextlib import closing
 from datetime import datetime
@@ -14,16 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from pynori.api.backend import Backend, Load
+from pynori.api.backend import Load
 from pynori.api.document import Members, members_of
 from pynori.api.mapping import dumpers, shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
 from pynori.api.unique_values import quick_value_of
 from pynori.api.values import to_json
-from pynori.documents.unique_rules import Path, UniqueRule, rules_of
-from pynori.errors import DocumentDoesNotFit, Forbidden, InvalidArgument, OperationFailed
-from pynori.letters import to_lower
+from pynori.documents.unique_rules import Path, UniqueRule
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 if TYPE_CHECKING:
     from pynori.api.connected import WriteCheck
@@ -97,37 +95,6 @@ def rules_on(wanted: UniqueRule, rules: Iterable[UniqueRule]) -> list[UniqueRule
     return [rule for rule in rules if rule.paths == wanted.paths and folded(rule.collection) == collection]
 
 
-def stored_form(wanted: UniqueRule, rules: Iterable[UniqueRule]) -> UniqueRule | None:
-    """Return the rule that has the same index as `wanted`."""
-    return next((rule for rule in rules_on(wanted, rules) if rule.ignores_case == wanted.ignores_case), None)
-
-
-def declare(backend: Backend, rule: UniqueRule) -> str | None:
-    """Store a rule, and return the name of its index, or None if it was already declared.
-
-    A stored rule may learn that a field holds timestamps, and never forgets it, so programs cannot undo each other's
-    declarations. Raises InvalidArgument if another index has the name, and the errors of `put_indexes`.
-    """
-    if (stored := stored_form(rule, backend.unique_rules())) is not None:
-        if rule.time_paths <= stored.time_paths:
-            return None
-        rule = msgspec.structs.replace(stored, time_paths=stored.time_paths | rule.time_paths)
-    rivals = [index for index in backend.indexes() if to_lower(index["Name"]) == to_lower(rule.name)]
-    if rivals and stored_form(rule, rules_of(rivals)) is None:
-        advice = "Rename that."
-        if rules_of(rivals):
-            advice = f"If '{rivals[0]['Name']}' is for the field's former name, delete it, and declare the new name."
-        raise InvalidArgument(f"a unique field needs the index name '{rule.name}', which another index has. {advice}")
-    try:
-        backend.put_indexes([rule.definition()])
-    except (Forbidden, OperationFailed) as error:
-        if stored is None:
-            raise
-        message = f"the rule '{rule.name}' compares timestamps as strings until it can be declared again: {error}"
-        warnings.warn(message, RuntimeWarning, stacklevel=1)
-    return rule.name
-
-
 def reading_check(documents: Documents[Any], rule: UniqueRule) -> WriteCheck | None:
     """Return the check that a rule needs because the class may read another value than is stored, or None."""
     names = {path[0] for path in rule.paths}
@@ -140,10 +107,10 @@ def reading_check(documents: Documents[Any], rule: UniqueRule) -> WriteCheck | N
     return check_for(documents, rule)
 
 
-def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
-    """Return the groups of documents that break the rules of their collection."""
+def duplicates_under(documents: Documents[Any], rules: list[UniqueRule]) -> list[Duplicates]:
+    """Return the groups of documents that break some rules, which need not be declared."""
     database = documents.database
-    if not (rules := database.unique_rules(documents.name)):
+    if not rules:
         return []
     first_ids: list[dict[Hashable, str]] = [{} for _ in rules]  # by value
     groups: dict[tuple[int, Hashable], list[str]] = {}  # by the position of the rule, and the value

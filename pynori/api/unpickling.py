@@ -9,14 +9,14 @@ import msgspec
 
 import pynori
 from pynori.api.options import Options
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.catalog import Declaration
 from pynori.errors import DatabaseClosed, PynoriError
 
 _unpickled: dict[tuple[str, bool], Any] = {}  # each a `Connected`, by its location and whether it is read-only
 
 
-def reconnect(location: str, options: Options, unique: Sequence[UniqueRule], id: str = "") -> Any:
-    """Return a `Connected` that will declare some rules.
+def reconnect(location: str, options: Options, pending: Sequence[Declaration], id: str = "") -> Any:
+    """Return a `Connected` that will store some declarations.
 
     With an `id`, the location must still have that database.
     """
@@ -26,7 +26,7 @@ def reconnect(location: str, options: Options, unique: Sequence[UniqueRule], id:
         known = _unpickled[location, options.read_only] = pynori.open(location, **keywords).connected
     if id and known.backend.identity() != id:
         raise DatabaseClosed(f"{location} now contains a different database. Open it again.")
-    known.note_unique(unique)
+    known.note_declarations(pending)
     return known
 
 

@@ -69,9 +69,9 @@ def command(
 
 def back_up_folder(folder: str, order: BackupOrder) -> str:
     """Back up the database in a folder, and return the path of the file within its destination."""
+    from pynori.embed.folder_files import data_directory_of
     from pynori.embed.held import Held
     from pynori.embed.joined import Joined
-    from pynori.embed.store import data_directory_of
 
     data = data_directory_of(resolve(folder))
     if data and not order.without_state and (key := key_of(data / "System")):

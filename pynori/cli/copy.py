@@ -155,7 +155,7 @@ def _download(url: str, name: str, body: bytes) -> Generator[bytes]:
 @contextmanager
 def _backup_of_folder(source: Path, key: str, allow_partial: bool) -> Iterator[Folder]:
     """Back up a folder into a temporary one. That is beside it if possible, where the folder's holder can write too."""
-    from pynori.embed.store import data_directory_of
+    from pynori.embed.folder_files import data_directory_of
 
     parent = resolve(source).parent
     data = data_directory_of(source)

@@ -39,6 +39,7 @@ from pynori.client.router import Router
 from pynori.client.sharding import first_context_id
 from pynori.client.staging import Stager, encode_puts
 from pynori.client.unique_writes import Duties, UniqueWrites
+from pynori.documents.catalog import Catalog, CatalogChange
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
@@ -343,8 +344,17 @@ class ServerBackend(Backend):
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         return self._unique.read_suspects(rule_name)
 
-    def declare_rule(self, rule: UniqueRule) -> None:
-        self._unique.declare(rule)
+    def catalog(self, collection: str = "") -> Catalog:
+        reply, _ = self.router.send(Call("GET", database_path(self.name, "/catalog", {"collection": collection})))
+        if reply.status != 200:
+            raise reply.error()
+        return msgspec.json.decode(reply.body, type=Catalog)
+
+    def change_catalog(self, change: CatalogChange) -> None:
+        call = Call("POST", database_path(self.name, "/admin/catalog"), msgspec.json.encode(change))
+        reply, _ = self.router.send(call, writes=True)
+        if reply.status != 200:
+            raise reply.error()
 
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks

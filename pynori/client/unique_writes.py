@@ -8,17 +8,14 @@ further request.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from pynori import limits
-from pynori.api import unique
 from pynori.api.backend import Backend, Transaction
 from pynori.api.records import ReceivedResult
 from pynori.client.http import database_path
-from pynori.client.node import Call, NoAnswer
+from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.documents.unique_rules import UniqueRule, UniqueState
 from pynori.documents.wire import WRITER_MARK
@@ -92,16 +89,3 @@ class UniqueWrites:
             return write_reserved(self._router, self._backend, transaction, claims, lambda: send(duties.marks))
 
         return self.with_duties(attempt)
-
-    def declare(self, rule: UniqueRule) -> None:
-        """Create the index of a rule, and wait until all nodes that respond have it."""
-        if (name := unique.declare(self._backend, rule)) is None:
-            return
-        call = Call("GET", database_path(self._database, "/indexes", {"name": name}))
-        for node in [node for node in self._router.nodes if not node.has_failed]:
-            with suppress(NoAnswer):
-                for wait_ms in _WAITS_MS:
-                    threads.sleep(wait_ms)
-                    if node.send(call, limits.NODE_CONNECT_MS).status != 404:
-                        break
-        self.read_rules()

@@ -56,6 +56,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("ID_SIZE_BYTES_MAX", "the id of a document", "Use a shorter id."),
         Limit("DOCUMENT_SIZE_BYTES_MAX", "a document", "Split the document."),
         Limit("SCHEMA_SIZE_BYTES_MAX", "the schema of a collection", "Share repeated parts with `$ref`."),
+        Limit(
+            "COLLECTION_DECLARATIONS_MAX", "unique rules and declared indexes of one collection", "Remove unused ones."
+        ),
+        Limit("CATALOG_SIZE_BYTES_MAX", "the declarations of all collections", "Remove unused ones."),
         Limit("SCHEMAS_SIZE_MAX", "characters of all schemas of a database", "Remove unused schemas or descriptions."),
         Limit("SCHEMA_TIME_MS_MAX", "validating large documents", "Simplify the patterns of the schema."),
         Limit("SCHEMA_MEMORY_BYTES_MAX", "memory for validating large documents", "Split the document."),

@@ -30,6 +30,7 @@ UNCOUNTED: Final = 2**40  # A total of at least this says that the matches have 
 BRANCHES_MAX: Final = 16
 TESTS_MAX: Final = 16  # of one branch
 ORDER_COLUMNS_MAX: Final = 32
+INDEX_COLUMNS_MAX: Final = 4
 
 
 class ColumnReading(IntEnum):

@@ -1,38 +1,38 @@
-"""Unique rules, and the indexes that declare them.
+"""Unique rules, which the catalog of a database declares (`catalog.py`).
 
-A rule is declared by an index of a fixed form, so it is replicated, backed up and copied like any other index. The host
-of a database reads the rules from its index definitions, and gives them to the writer, which enforces them
-(`ext/pynori_core/writer/unique_rules.pyx`). The client uses this module too, so it does not import the engine.
+The host of a database gives them to the writer, which enforces them (`ext/pynori_core/writer/unique_rules.pyx`). The
+client uses this module too, so it does not import the engine.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 
 from pynori import limits
-from pynori.documents.wire import UNIQUE_PREFIX, unique_mark
+from pynori.documents.wire import unique_mark
 
 Path = tuple[str, ...]  # the names that lead to a field in a document
+UNIQUE_PREFIX: Final = "Unique/"  # begins the name of a rule
 UPSERT_SIZE_BYTES_MAX: Final = 256 * limits.KIB  # of a request to a server, whose event loop parses it
-_NAME_LENGTH_MAX: Final = 100  # of the part of an index name that spells the collection and the fields
-_IGNORE_CASE: Final = ".ignore-case"  # ends the name of such an index
-_IDENTIFIER: Final = r"[A-Za-z_][A-Za-z0-9_]*"
-_STEP: Final = rf'\["(?:\\.|[^"\\])*"\]|\.@{_IDENTIFIER}'  # of a path in the map of an index
+_NAME_LENGTH_MAX: Final = 100  # of the part of a name that spells the collection and the fields
+_RULES_CACHED: Final = 16_384  # Each change of a catalog gives all its rules to the writer again.
+_IGNORE_CASE: Final = ".ignore-case"  # ends the name of such a rule
 
 
-class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
+class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
     """Fields whose values are unique together in a collection."""
 
     collection: str
     paths: tuple[Path, ...]
     ignores_case: bool = False
-    # The fields in which timestamps with a zone are equal if they name the same instant. Their index is not `Exact`.
+    # The fields in which timestamps with a zone are equal if they name the same instant.
     time_paths: frozenset[Path] = frozenset()
 
     @property
@@ -46,7 +46,7 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
 
     @property
     def name(self) -> str:
-        """The name of its index."""
+        """The name by which errors and `Database.delete_index` refer to it."""
         spelt = "/".join([self.collection, *self.fields])
         unusable = r"[^A-Za-z0-9_/-]" if self.is_plain else r"[^A-Za-z0-9_/.-]|\.(?![A-Za-z0-9_])"
         name = re.sub(unusable, "_", spelt)[:_NAME_LENGTH_MAX]
@@ -57,18 +57,6 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
     def compares_times(self, path: Path) -> bool:
         return self.ignores_case or path in self.time_paths
 
-    def definition(self) -> dict[str, Any]:
-        """Return the definition of its index, which calls the fields v0, v1 and so on."""
-        values = ", ".join(f"v{position} = d{csharp_access(path)}" for position, path in enumerate(self.paths))
-        return {
-            "Name": self.name,
-            "Maps": [f"from d in docs{csharp_access((self.collection,))} select new {{ {values} }}"],
-            "Fields": {
-                f"v{position}": {"Indexing": "Default" if self.compares_times(path) else "Exact"}
-                for position, path in enumerate(self.paths)
-            },
-        }
-
     def owners_query(self, values: Sequence[Sequence[msgspec.Raw]]) -> dict[str, Any]:
         """Return the request of a query that finds at least the documents which have one of some values."""
         positions = range(len(self.paths))
@@ -77,15 +65,20 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
         return {"Query": f"from index '{self.name}' where {condition}", "QueryParameters": parameters}
 
     def for_writer(self) -> dict[str, Any]:
-        """Return the rule as the writer reads and stores it. Its `Id` changes with its meaning."""
-        meaning = {
-            "Name": self.name,
-            "Paths": self.paths,
-            "IgnoresCase": self.ignores_case,
-            "AreTimes": [self.compares_times(path) for path in self.paths],
-        }
-        digest = hashlib.blake2b(msgspec.json.encode([self.collection, meaning]), digest_size=7).digest()
-        return {"Id": int.from_bytes(digest, "little"), **meaning}
+        """Return the rule as the writer reads and stores it. Its `Id` changes with its meaning. Do not change it."""
+        return _for_writer(self)
+
+
+@lru_cache(_RULES_CACHED)
+def _for_writer(rule: UniqueRule) -> dict[str, Any]:
+    meaning = {
+        "Name": rule.name,
+        "Paths": rule.paths,
+        "IgnoresCase": rule.ignores_case,
+        "AreTimes": [rule.compares_times(path) for path in rule.paths],
+    }
+    digest = hashlib.blake2b(msgspec.json.encode([rule.collection, meaning]), digest_size=7).digest()
+    return {"Id": int.from_bytes(digest, "little"), **meaning}
 
 
 class Suspension(Enum):
@@ -131,44 +124,8 @@ class Upserted(msgspec.Struct, rename="pascal"):
     kept_json: str = ""  # of the `kept_field`, if an owner was replaced
 
 
-def csharp_access(path: Path) -> str:
-    """Return the C# that follows a path. Unlike a subscript, `.@name` is no error after a string or a number."""
-    return "".join(
-        f".@{name}" if depth and re.fullmatch(_IDENTIFIER, name) else f"[{msgspec.json.encode(name).decode()}]"
-        for depth, name in enumerate(path)
-    )
-
-
-def _path_in(access: str) -> Path:
-    steps = re.findall(_STEP, access)
-    return tuple(step[2:] if step.startswith(".@") else msgspec.json.decode(step[1:-1]) for step in steps)
-
-
-def rules_of(definitions: Iterable[Mapping[str, Any]]) -> list[UniqueRule]:
-    """Return the rules that some indexes declare. An index must have exactly the name and map of a declaration."""
-    rules = (_rule_of(index) for index in definitions if index.get("Name", "").startswith(UNIQUE_PREFIX))
-    return [rule for rule in rules if rule is not None]
-
-
 def marks_of(index_names: Iterable[str]) -> list[str]:
     return [unique_mark(name) for name in index_names if name.startswith(UNIQUE_PREFIX)]
-
-
-def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
-    try:
-        (collection,), *paths = map(_path_in, re.findall(rf"(?:{_STEP})+", "".join(index["Maps"])))
-    except msgspec.DecodeError, ValueError:
-        return None
-    if not paths or not 0 < len(collection.encode()) <= limits.ID_SIZE_BYTES_MAX:
-        return None
-    options = index.get("Fields") or {}
-    indexings = [(options.get(f"v{position}") or {}).get("Indexing") for position in range(len(paths))]
-    time_paths = frozenset(path for path, indexing in zip(paths, indexings, strict=True) if indexing != "Exact")
-    for ignores_case in (False, True):
-        rule = UniqueRule(collection, tuple(paths), ignores_case, time_paths)
-        if (rule.name, rule.definition()["Maps"]) == (index["Name"], list(index["Maps"])):
-            return rule
-    return None
 
 
 def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None) -> bytes:

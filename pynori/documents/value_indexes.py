@@ -3,29 +3,37 @@
 A find that no index serves well *wishes* for one, and the third such wish is granted. The find that would otherwise
 scan builds the index, in short batches between which other writes go on. Other finds scan meanwhile. No result depends
 on any of this, so an index that cannot be written, as on a full disk, is simply done without.
+
+An index that the catalog declares is built in the background, and is never dropped. Once the catalog no longer has it,
+it is an automatic one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from enum import IntEnum
+from functools import lru_cache, partial
 from typing import Final, NamedTuple, Protocol
 
-from pynori_core.base import xxh3_64_of
-from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+import msgspec
+from pynori_core.base import EngineError, xxh3_64_of
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, key_of
 from pynori_core.encoding import Document
-from pynori_core.values import Run, define_batch, drop_batch, hour_now, stored_indexes, touch_batch
+from pynori_core.values import Run, define_batch, drop_batch, encode_columns, hour_now, stored_indexes, touch_batch
 
 from pynori import limits
+from pynori.documents.catalog import DeclaredIndex
 from pynori.documents.find_runs import begin_find
 from pynori.documents.scan_counts import ScanCounts
-from pynori.errors import DiskFull, Overloaded, PynoriError, Unavailable, with_our_errors
+from pynori.errors import DiskFull, InvalidArgument, Overloaded, PynoriError, Unavailable, with_our_errors
 from pynori.runtime.scheduling import jobs
 
 _HOUR_S: Final = 3_600
+_BUILD_RETRY_S: Final = 1  # of a declared index, after a failure or while a find changes the indexes
+_COLUMNS_CACHED: Final = 16_384
 _REPLACEABLE_AFTER_HOURS: Final = 3  # A use is recorded at most every two hours.
 
 
@@ -51,13 +59,26 @@ class IndexedDatabase(Protocol):
     def execute(self, batch: Batch) -> list[CommandResult]: ...
 
 
+@lru_cache(_COLUMNS_CACHED)
+def columns_of(index: DeclaredIndex) -> bytes:
+    """Return the columns of a declared index as the engine stores them. Raises InvalidArgument."""
+    try:
+        trees = [column.tree() for column in index.columns]
+        return encode_columns(Document.from_json(msgspec.json.encode({"Columns": trees})))
+    except (EngineError, ValueError) as error:
+        raise InvalidArgument(f"the index '{index.name[:200]}' cannot be built: {error}") from None
+
+
 class ValueIndexes:
-    """The automatic value indexes of a database. Any thread may use it, and one at a time changes them."""
+    """The value indexes of a database that serve only finds. Any thread may use it, and one at a time changes them."""
 
     def __init__(self, database: IndexedDatabase, is_read_only: bool) -> None:
         self._database = database
         self._is_read_only = is_read_only
         self._changing = threading.Lock()
+        self._declared: frozenset[tuple[bytes, bytes]] = frozenset()  # the collection's key and the columns of each
+        self._is_stopping = False
+        self._building: asyncio.Task[None] | None = None
         self._dropping: asyncio.Task[None] | None = None
 
     @with_our_errors
@@ -89,10 +110,49 @@ class ValueIndexes:
             self._dropping = asyncio.get_running_loop().create_task(self._drop_periodically(), name="value indexes")
 
     async def stop(self) -> None:
-        if self._dropping is not None:
-            self._dropping.cancel()
-            await asyncio.wait({self._dropping})
-            self._dropping = None
+        self._is_stopping = True
+        if tasks := {task for task in (self._building, self._dropping) if task is not None}:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if self._building is not None and self._changing.locked():
+            await asyncio.to_thread(self._wait_for_change)
+        self._building = self._dropping = None
+
+    def _wait_for_change(self) -> None:
+        with self._changing:
+            pass
+
+    def declare(self, indexes: Iterable[DeclaredIndex]) -> None:
+        """Build and keep these indexes from now on, in place of those of an earlier call. Call it on the event loop."""
+        self._declared = frozenset((key_of(index.collection), columns_of(index)) for index in indexes)
+        is_building = self._building is not None and not self._building.done()
+        if self._declared and not (is_building or self._is_read_only or self._is_stopping):
+            self._building = asyncio.get_running_loop().create_task(self._build_declared(), name="declared indexes")
+
+    async def _build_declared(self) -> None:
+        built: set[tuple[bytes, bytes]] = set()
+        while unbuilt := self._declared - built:
+            with suppress(PynoriError):  # A database reports its own failure.
+                await asyncio.to_thread(self._try_change, partial(self._build_all, unbuilt, built))
+            if unbuilt - built:
+                await asyncio.sleep(_BUILD_RETRY_S)
+
+    def _build_all(self, indexes: Iterable[tuple[bytes, bytes]], built: set[tuple[bytes, bytes]]) -> None:
+        """Build some declared indexes, and add each to `built`."""
+        for collection_key, columns in indexes:
+            self._check_going_on()
+            while (index := self._defined(collection_key, columns)) is not None and index.state != IndexState.BUILT:
+                self._extend(index)
+            built.add((collection_key, columns))
+
+    def _check_going_on(self) -> None:
+        jobs.check()
+        if self._is_stopping:
+            raise Unavailable("the database is being closed")
+
+    def _is_automatic(self, index: StoredIndex) -> bool:
+        return not index.rule_id and (index.collection_key, index.columns) not in self._declared
 
     async def _drop_periodically(self) -> None:
         await asyncio.sleep(limits.VALUE_INDEX_UNUSED_HOURS * _HOUR_S)  # Time in which it was closed does not count.
@@ -123,21 +183,28 @@ class ValueIndexes:
 
     def _unused_at(self, hour: int) -> list[StoredIndex]:
         oldest_hour = hour - limits.VALUE_INDEX_UNUSED_HOURS
-        automatic = (index for index in self.stored() if not index.rule_id)
-        return [index for index in automatic if index.used_hour < oldest_hour or index.state == IndexState.DROPPING]
+        indexes = self.stored()
+        half_dropped = [index for index in indexes if index.state == IndexState.DROPPING and not index.rule_id]
+        unused = (index for index in filter(self._is_automatic, indexes) if index.used_hour < oldest_hour)
+        return list({*half_dropped, *unused})
 
     def _wish(self, collection_key: bytes, columns: bytes, scans_first: bool) -> None:
-        if (index := self._stored_with(collection_key, columns)) is None:
+        if (collection_key, columns) not in self._declared and self._stored_with(collection_key, columns) is None:
             wish = f"{xxh3_64_of(collection_key + b' ' + columns):016x}"
             if scans_first and self._database.scan_counts.count(wish) < limits.QUERY_SHAPE_SCANS_MAX:
                 self._database.scan_counts.add(wish, 1)
                 return
             if not self._make_room(collection_key):
                 return
-            self._database.execute(define_batch(collection_key, columns))
-            index = self._stored_with(collection_key, columns)
-        if index is not None and index.state == IndexState.BUILDING:
+        if (index := self._defined(collection_key, columns)) is not None and index.state == IndexState.BUILDING:
             self._extend(index)
+
+    def _defined(self, collection_key: bytes, columns: bytes) -> StoredIndex | None:
+        """Return the index with some columns, after defining it if there is none."""
+        if (index := self._stored_with(collection_key, columns)) is not None:
+            return index
+        self._database.execute(define_batch(collection_key, columns))
+        return self._stored_with(collection_key, columns)
 
     def _stored_with(self, collection_key: bytes, columns: bytes) -> StoredIndex | None:
         automatic = (index for index in self.stored(collection_key) if not index.rule_id)
@@ -147,7 +214,7 @@ class ValueIndexes:
 
     def _make_room(self, collection_key: bytes) -> bool:
         """Return whether a collection may get another index. One that is in use is not replaced."""
-        automatic = [index for index in self.stored(collection_key) if not index.rule_id]
+        automatic = list(filter(self._is_automatic, self.stored(collection_key)))
         if len(automatic) < limits.VALUE_INDEXES_MAX:
             return True
         oldest = min(automatic, key=lambda index: (index.state != IndexState.DROPPING, index.used_hour))
@@ -162,13 +229,13 @@ class ValueIndexes:
         run = Run(index.collection_key, index.number)
         with closing(self._database.snapshot()) as snapshot:
             while run.extend(snapshot):
-                jobs.check()
+                self._check_going_on()
         while (batch := run.next_batch()) is not None:
             self._database.execute(batch)
-            jobs.check()
+            self._check_going_on()
 
     def _drop_all(self, indexes: list[StoredIndex]) -> None:
         for index in indexes:
             while any(stored.number == index.number for stored in self.stored(index.collection_key)):
                 self._database.execute(drop_batch(index.collection_key, index.number))
-                jobs.check()
+                self._check_going_on()

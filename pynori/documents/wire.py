@@ -39,7 +39,6 @@ SCAN_PAGE_KEYS = ("scanstart", "scansize")
 # is read, or is ALL_COLLECTIONS.
 REQUIRE_ALL_KEY = "requireall"
 ALL_COLLECTIONS = "@all_docs"
-UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"
 WRITER_MARK = "w"  # among those marks: the client needs to know no rule that one writer enforces for all writes

@@ -20,7 +20,7 @@ import pynori
 from pynori.cluster.model import strong
 from pynori.drill.callers import PAUSE_S_MAX, Callers, Libraries
 from pynori.drill.nodes import FAILURES, MULTI_MASTER, Nodes
-from pynori.drill.strong_clients import UNIQUE_RULE
+from pynori.drill.strong_clients import DECLARATION
 from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
 from pynori.errors import PynoriError
 
@@ -37,7 +37,7 @@ class Strong(Workload):
         self._libraries = libraries
         nodes.create(DATABASE)
         nodes.create(CONVERTED, MULTI_MASTER)
-        nodes.ask(1, "PUT", f"/databases/{DATABASE}/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
+        nodes.ask(1, "POST", f"/databases/{DATABASE}/admin/catalog", DECLARATION)
         self._notes: list[Observation] = []  # the acknowledged writes to the converted database
         self._conversion_count = 0
 

@@ -15,11 +15,15 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
+import msgspec
+
+from pynori.documents.catalog import change_adding
 from pynori.documents.unique_rules import UniqueRule
 from pynori.drill.append_history import Numbers, Outcome, Transaction, anomalies
 from pynori.drill.count_history import Count, wrong_counts
 
 UNIQUE_RULE = UniqueRule("Users", (("Address",),))
+DECLARATION = msgspec.to_builtins(change_adding(UNIQUE_RULE))  # the body of `POST /admin/catalog`
 _ACCOUNT_COUNT = 4
 _NUMBERS_PER_BANK = 300  # after which clients go on to new accounts, so that lists stay short
 _NUMBERS_PER_PRIZE = 25  # for which they compete for one job and one address

@@ -23,6 +23,7 @@ from pynori.dumps.writes import Writes
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.upgrade.parts import rules_in_indexes, with_rules_of_indexes
 
 
 class CatalogImport:
@@ -115,11 +116,14 @@ class CatalogImport:
     def finish(self) -> None:
         """Store the record, and then the indexes."""
         options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
-        for name, value in self._record.items():
+        old_rules = rules_in_indexes(self._static)
+        for name, value in with_rules_of_indexes(self._record, self._static).items():
             if name not in BOOKKEEPING and options.has_record_part(option_of(name)) and is_set(name, value):
                 with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
                     on_loop(partial(self._target.put_record_part, name, value))
         for name, definition in self._static.items():
+            if name in old_rules:
+                continue
             self._writes.database.admission.check_size()
             with self._writes.item("Indexes", f"index '{name}'"):
                 wanted = without_analyzers(definition) if options.remove_analyzers else definition

@@ -8,6 +8,8 @@ never removes one.
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
 from pynori.letters import to_lower
 
 Configuration = Mapping[str, Any]
@@ -26,6 +28,8 @@ SEPARATOR = "IdentityPartsSeparator"
 
 def merge_configuration(field: str, stored: object, imported: Configuration) -> Configuration:
     """Return the imported part, with the stored rules of the collections that it does not name."""
+    if field == CATALOG:
+        return Catalog.of(stored).merged(Catalog.of(imported)).to_json()
     if not isinstance(stored, Mapping):
         return imported
     if field == "Client":
@@ -48,7 +52,7 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
 
 def replaced_rules(field: str, stored: object, imported: Configuration) -> list[str]:
     """Describe each rule of a stored part that would no longer apply after `merge_configuration`."""
-    if not isinstance(stored, Mapping) or field == "DocumentsCompression":  # That is only ever widened.
+    if not isinstance(stored, Mapping) or field in ("DocumentsCompression", CATALOG):  # Those are only ever widened.
         return []
     merged = merge_configuration(field, stored, imported)
     by_collection = _BY_COLLECTION.get(field, ())

@@ -9,6 +9,7 @@ import msgspec
 from pynori_core.documents import key_of
 
 from pynori import limits
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.errors import InvalidArgument
 from pynori.letters import to_lower
 from pynori.security.keys import Key
@@ -121,7 +122,8 @@ class DumpOptions:
         return len(name.encode()) <= limits.ID_SIZE_BYTES_MAX and key_of(name) in self.collections
 
     def has_record_part(self, name: str) -> bool:
-        return self.record_parts is None or to_lower(name) in self.record_parts
+        """The catalog always counts as chosen, because RavenDB's clients list only the parts that they know."""
+        return self.record_parts is None or to_lower(name) in self.record_parts or name == CATALOG
 
     @property
     def looks_at_documents(self) -> bool:

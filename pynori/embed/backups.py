@@ -32,8 +32,9 @@ from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.recovery.copy_hold import is_unconfirmed_copy
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.embed.definitions import FolderDefinitions, read_configuration
+from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.embed.purging import Purger
-from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of, is_member_folder, server_indexes_of
+from pynori.embed.store import is_member_folder
 from pynori.errors import DatabaseInUse, InvalidArgument, OperationFailed
 from pynori.letters import to_lower
 from pynori.runtime.files import filesystem

@@ -22,16 +22,9 @@ from pynori.api.batch import Batch
 from pynori.api.database import Database
 from pynori.api.options import Keywords, Options
 from pynori.api.records import Written
+from pynori.embed.folder_files import NODE_TAG, data_directory_of
 from pynori.embed.held import Held
-from pynori.embed.store import (
-    MEMORY,
-    NODE_TAG,
-    bind_folder,
-    data_directory_of,
-    disk_errors,
-    is_member_folder,
-    make_store,
-)
+from pynori.embed.store import MEMORY, bind_folder, disk_errors, is_member_folder, make_store
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.reporting.callers import warn_caller

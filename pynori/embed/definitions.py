@@ -8,7 +8,7 @@ Definitions are changed by the cluster's own commands, which `_Change` runs agai
 rules are thus the same as on a server.
 
 A folder in the data directory of a stopped server has no `indexes.json`. It uses that server's indexes, and reads each
-definition from the files of its index.
+definition from the files of its index. Its configuration is the copy of the rules that the server has left there.
 """
 
 from __future__ import annotations
@@ -22,13 +22,20 @@ import msgspec
 from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
-from pynori.documents.unique_rules import UniqueRule, rules_of
-from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG, data_directory_of, server_indexes_of
+from pynori.embed.folder_files import (
+    CONFIGURATION,
+    DEFINITIONS,
+    INDEXES,
+    NODE_TAG,
+    data_directory_of,
+    server_indexes_of,
+)
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path
+from pynori.runtime.files.folders import RULES_FILE
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
@@ -86,7 +93,6 @@ class FolderDefinitions:
     ) -> None:
         self._key = key
         self._is_read_only = read_only  # Automatic indexes are then defined only in memory.
-        self._enforce: Callable[[list[UniqueRule]], None] = lambda rules: None
         self.index_directory = None if directory is None else directory / INDEXES
         self._path = None if directory is None else directory / DEFINITIONS
         self._saved = Saved(DEFINITIONS_FORMAT)
@@ -101,7 +107,6 @@ class FolderDefinitions:
                 self._learn_from(
                     (ReadOnlyFolders if read_only else IndexFolders)(self.index_directory, database_id, key)
                 )
-        self._rules = rules_of(self._saved.indexes.values())
 
     def _learn_from(self, folders: IndexFolders) -> None:
         """Read the definitions from the files of a stopped server's indexes. Of two with one name, the newer counts."""
@@ -119,14 +124,6 @@ class FolderDefinitions:
 
     def index_tables(self, name: str) -> tuple[Table, Table]:
         return self._saved.indexes, self._saved.auto_indexes
-
-    def unique_rules(self) -> list[UniqueRule]:
-        return self._rules
-
-    def give_rules_to(self, enforce: Callable[[list[UniqueRule]], None]) -> None:
-        """Call `enforce` with the unique rules now, and after each change of the definitions."""
-        self._enforce = enforce
-        enforce(self.unique_rules())
 
     def registered(self, kind: str, db: str | None) -> Mapping[str, str]:
         return self._analyzers if kind == "Analyzers" else {}
@@ -146,8 +143,6 @@ class FolderDefinitions:
         if self._path is not None and saved != self._saved and not self._is_read_only:
             _write(self._path, saved, self._key)
         self._saved = saved
-        self._rules = rules_of(saved.indexes.values())
-        self._enforce(self.unique_rules())
         return 0, result
 
 
@@ -158,7 +153,14 @@ def save_definitions(directory: Path, static: Table, automatic: Table, key: Key 
 
 def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
     """Return the fields of a database record that are stored in a folder. Raises Corrupt or StorageFailed."""
-    if directory is None or not filesystem.exists(directory / CONFIGURATION):
+    if directory is None:
+        return {}
+    has_own = filesystem.exists(directory / CONFIGURATION)
+    if filesystem.exists(directory / RULES_FILE) and (not has_own or data_directory_of(directory) is not None):
+        from pynori.parts.rules_file import read_rules_file
+
+        return read_rules_file(directory, key)
+    if not has_own:
         return {}
     return _read(directory / CONFIGURATION, key, Configured, "configure the database").record
 

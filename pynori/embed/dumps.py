@@ -26,7 +26,9 @@ from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
 from pynori.embed.definitions import FolderDefinitions, read_configuration, save_configuration
-from pynori.embed.store import bind_folder, data_directory_of, open_store
+from pynori.embed.folder_files import data_directory_of
+from pynori.embed.folder_record import read_record
+from pynori.embed.store import bind_folder, open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.embed.under_gevent import refuse_partial_patch
 from pynori.errors import DatabaseInUse, from_engine
@@ -66,7 +68,6 @@ class OpenFolder:
         self.database = thread.run(self._open(directory, create, key, read_only))
         self._definitions = FolderDefinitions(directory, self.database.id, key, read_only)
         if not read_only:
-            self._definitions.give_rules_to(self.database.enforce_unique)
             self.on_loop(self._follow_configuration)
 
     async def _open(self, directory: Path, create: bool, key: Key | None, read_only: bool) -> Database:
@@ -102,11 +103,14 @@ class OpenFolder:
         """Import a dump. Call it at most once for each `OpenFolder`, because it opens the indexes."""
         target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database, options.is_restore)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
-        self.on_loop(self._follow_configuration)  # The dump may have brought new schemas.
+        self.on_loop(self._follow_configuration)  # The dump may have brought new rules.
         self.on_loop(self.database.finish_writes)  # The writer stores its new unique rules, for the C API.
 
     async def _follow_configuration(self) -> None:
-        if record := read_configuration(self._directory, self.database.options.key):
+        record, catalog, has_all_rules = read_record(self._directory, self.database.id, self.database.options.key)
+        if has_all_rules:
+            self.database.enforce_unique(catalog.rules)
+        if record:
             self._schemas.follow(record)
             self.database.enable_expiration(EXPIRATION in expiration.rules_of(record))
 

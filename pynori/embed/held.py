@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakSet
 
+import msgspec
 from pynori_core.base import Busy, EngineError
 from pynori_core.documents import (
     Batch,
@@ -42,14 +43,16 @@ from pynori.api.inline import Budget, NeedsThread, inline_read, require_thread
 from pynori.api.options import Options
 from pynori.api.records import Response, Stored
 from pynori.api.snapshot import Scan, sizes
-from pynori.api.unique import declare
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog, CatalogChange
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
 from pynori.documents.watching import changes_after, needed_after
-from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
+from pynori.documents.wire import ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
+from pynori.embed.folder_record import read_record
 from pynori.embed.ids import NewIds
 from pynori.embed.lost_folder import from_commit
 from pynori.embed.operations import HeldOperations
@@ -57,17 +60,14 @@ from pynori.embed.ownership import return_to_owner
 from pynori.embed.purging import Purger
 from pynori.embed.startup import many_imports
 from pynori.embed.steps import result_of
-from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY, data_directory_of, open_store
+from pynori.embed.store import MEMORY, open_store
 from pynori.errors import (
-    Corrupt,
     DatabaseClosed,
     PynoriError,
     ReadOnly,
-    StorageFailed,
     from_engine,
     with_our_errors,
 )
-from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder
 from pynori.runtime.scheduling import green, threads
 from pynori.runtime.time.clock import SystemClock
@@ -133,10 +133,10 @@ class Held(Backend):
             if folder is not None:
                 folder.bind_files()
             self.purger = Purger(self)
-            self._rules_at_open = rules = self._read_unique_rules()  # Only the query service changes them.
-            if rules is not None and not options.read_only:
-                self._writer.enforce_unique(encode_rules(rules))
-            if self._directory is not None and filesystem.exists(self._directory / CONFIGURATION):
+            self._record_at_open = record = read_record(self._directory, self.id, self.key)
+            if record.has_all_rules and not options.read_only:
+                self._writer.enforce_unique(encode_rules(record.catalog.rules))
+            if record.needs_parts:
                 self.parts()
         except BaseException:
             self._writer.close()
@@ -550,36 +550,16 @@ class Held(Backend):
     def delete_index(self, name: str) -> None:
         self.loaded_queries().delete(name)
 
-    def unique_rules(self) -> list[UniqueRule]:
+    def catalog(self, collection: str = "") -> Catalog:
         self._check_open()
-        if (queries := self._queries) is not None:
-            return queries.unique_rules()
-        return self._rules_at_open or []
+        parts = self._parts
+        return (self._record_at_open.catalog if parts is None else parts.catalog).only(collection)
 
-    def _read_unique_rules(self) -> list[UniqueRule] | None:
-        """Read the rules from the index definitions without starting the query service. None: they are damaged.
+    def change_catalog(self, change: CatalogChange) -> None:
+        self.parts().configure(CATALOG, msgspec.to_builtins(change))
 
-        Most folders have none, and then no further module is imported.
-        """
-        if not self._may_declare_unique():
-            return []
-        from pynori.embed.definitions import FolderDefinitions
-
-        try:
-            return FolderDefinitions(self._directory, self.id, self.key, self._options.read_only).unique_rules()
-        except Corrupt, StorageFailed:  # Queries report it, and the writer keeps the rules that it has stored.
-            return None
-
-    def _may_declare_unique(self) -> bool:
-        """Return False if the folder certainly has no unique index. An encrypted file of definitions may have one."""
-        if self._directory is None:
-            return False
-        try:
-            return UNIQUE_PREFIX.encode() in (self._directory / DEFINITIONS).read_bytes() or self.key is not None
-        except FileNotFoundError:
-            return data_directory_of(self._directory) is not None  # a server keeps the definitions elsewhere
-        except OSError:
-            return True
+    def unique_rules(self) -> list[UniqueRule]:
+        return self.catalog().rules
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         from pynori.documents.unique_reports import is_built, list_suspects, probe_of
@@ -594,9 +574,6 @@ class Held(Backend):
                 return None
         with contextlib.closing(self.snapshot()) as snapshot:
             return list_suspects(snapshot, rule) if rule in self.unique_rules() else None
-
-    def declare_rule(self, rule: UniqueRule) -> None:
-        declare(self, rule)
 
     def loaded_queries(self) -> EmbeddedQueries:
         """Return the query service with its indexes. The first call starts it."""
@@ -637,6 +614,7 @@ class Held(Backend):
                     self._directory,
                     self.name,
                     self._options,
+                    self._record_at_open.fields,
                     self._after_commit,
                     self._note_commit,
                 )

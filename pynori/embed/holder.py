@@ -30,10 +30,11 @@ from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Response, Stored, Written
 from pynori.api.unanswered import result_of, shows
+from pynori.documents.catalog import CatalogChange
 from pynori.documents.editing import outcome_of
 from pynori.documents.edits import Edit
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.documents.unique_rules import UniqueRule, UpsertRequest
+from pynori.documents.unique_rules import UpsertRequest
 from pynori.embed.channel import SOCKET, Channel
 from pynori.embed.edits import edited_by
 from pynori.embed.held import Held
@@ -52,7 +53,7 @@ T = TypeVar("T")
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids",
     "put_indexes", "read", "statistics", "back_up",
-    "release_moment", "end_precedence", "suspected_duplicates", "last_purged_etag",
+    "release_moment", "end_precedence", "catalog", "suspected_duplicates", "last_purged_etag",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
@@ -61,7 +62,7 @@ OF_OPERATIONS = frozenset((
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
-    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "declare_rule",
+    "become_worker", "ask_stamped", "hold_moment", "ask_held", "take_precedence", "change_catalog",
     "hold_deletions", "confirm_reads",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
@@ -202,8 +203,8 @@ class Guest:
     def take_precedence(self, request: Any) -> str:
         return self._held.take_precedence(msgspec.convert(request, PrecedenceRequest))
 
-    def declare_rule(self, rule: Any) -> None:
-        self._held.declare_rule(msgspec.convert(rule, UniqueRule))
+    def change_catalog(self, change: Any) -> None:
+        self._held.change_catalog(msgspec.convert(change, CatalogChange))
 
     def _cancellable(self, call: Callable[[], T]) -> T:
         """Make a call that `end_abandoned` can cancel."""

@@ -23,7 +23,7 @@ from pynori.documents.numbers import (
     free_run_from,
     unique_id_tag,
 )
-from pynori.embed.store import NODE_TAG
+from pynori.embed.folder_files import NODE_TAG
 from pynori.errors import with_our_errors
 from pynori.letters import to_lower
 

@@ -33,10 +33,11 @@ from pynori.api.records import ReceivedDocument, ReceivedResult, Response, Store
 from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.write_order import WriteOrder
+from pynori.documents.catalog import Catalog, CatalogChange
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, rules_of
+from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
 from pynori.documents.wire import ChangePage
 from pynori.embed.abandoned import AbandonedWrite
 from pynori.embed.channel import SOCKET, Channel
@@ -71,7 +72,7 @@ NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first
 # A release does not wait for abandoned writes, as they may be waiting for it.
 Effect = Literal["read", "write", "release"]
 _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, except for reads
-    "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
+    "append_series": "write", "change_subscription": "write", "configure": "write", "change_catalog": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
     "expire": "write", "put_indexes": "write", "reset_index": "write",
     "change_matching": "write",
@@ -599,16 +600,19 @@ class Joined(Backend):
     def delete_index(self, name: str) -> None:
         self._call(type(None), "delete_index", name)
 
+    def catalog(self, collection: str = "") -> Catalog:
+        return self._call(Catalog, "catalog", collection)
+
+    def change_catalog(self, change: CatalogChange) -> None:
+        self._call(type(None), "change_catalog", change)
+
     def unique_rules(self) -> list[UniqueRule]:
-        return rules_of(self.indexes())
+        return self.catalog().rules
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         kind: Any = list[str] | None
         ids: list[str] | None = self._call(kind, "suspected_duplicates", rule_name)
         return ids
-
-    def declare_rule(self, rule: UniqueRule) -> None:
-        self._call(type(None), "declare_rule", rule)
 
     def last_etag(self) -> int:
         return self._call(int, "last_etag")

@@ -32,7 +32,8 @@ from pynori_core.documents import (
 
 from pynori import limits
 from pynori.api.options import Options
-from pynori.embed.store import MEMORY, PROBE
+from pynori.embed.folder_files import PROBE
+from pynori.embed.store import MEMORY
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
 from pynori.letters import to_lower
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files

@@ -30,14 +30,17 @@ from pynori import limits
 from pynori.api.cancellation import on_cancel
 from pynori.api.inline import require_thread
 from pynori.api.options import Options
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.time_rules import EXPIRATION, Sweeper
-from pynori.embed.definitions import read_configuration, save_configuration
+from pynori.embed.definitions import save_configuration
+from pynori.embed.folder_files import data_directory_of
 from pynori.embed.loop_call import LoopCall
-from pynori.embed.store import data_directory_of
 from pynori.embed.under_gevent import refuse_partial_patch
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
+from pynori.parts.catalog import DatabaseCatalog, changed_catalog
 from pynori.parts.expiration import TimeRules
 from pynori.parts.revisions import changed_revisions
 from pynori.parts.runner import Host
@@ -56,7 +59,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 CLOSED = "the database is closed"
 # The configurations of which a request may replace the part of one collection.
-PARTIAL_CHANGES = {"Revisions": changed_revisions, "SchemaValidation": changed_schemas}
+PARTIAL_CHANGES = {"Revisions": changed_revisions, "SchemaValidation": changed_schemas, CATALOG: changed_catalog}
 Wake = Callable[[], object]
 
 
@@ -71,7 +74,7 @@ class EmbeddedParts:
 
     def __init__(
         self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options,
-        after_commit: Callable[[Wake], None], committed: Wake,
+        record: dict[str, Any], after_commit: Callable[[Wake], None], committed: Wake,
     ) -> None:  # fmt: skip
         """`after_commit` registers a function to be called once, after the program's next write.
 
@@ -83,7 +86,8 @@ class EmbeddedParts:
         self._after_commit = after_commit
         self._committed = committed
         self._announced_etag = store.last_etag
-        self._record = read_configuration(directory, options.database_key)
+        self._record = record
+        self._enforced: object = None  # the stored catalog whose rules the writer was given last
         # This lock ensures that no call reaches the loop after `close` has begun. It is reentrant because a signal
         # handler or a finalizer may make a call while it is held.
         self._entering = threading.RLock()
@@ -201,7 +205,8 @@ class EmbeddedParts:
         """Durably set one of the CONFIGURATIONS, for all later writes. Raises: InvalidArgument, OperationFailed."""
         if field not in CONFIGURATIONS:
             raise InvalidArgument(f"the field must be one of {', '.join(CONFIGURATIONS)}, got {field!r:.60}")
-        checked, directory = CONFIGURATIONS[field](value), self.database.directory
+        checked = CONFIGURATIONS[field](value) if field != CATALOG else None  # That takes only changes.
+        directory = self.database.directory
         if directory is not None and data_directory_of(directory) is not None:
             raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
 
@@ -211,8 +216,14 @@ class EmbeddedParts:
                 if directory is not None:
                     save_configuration(directory, record, self.database.options.key)
                 self._follow(record)
+                if field == CATALOG:
+                    await self.database.finish_writes()  # The writer stores its rules, for the C API.
 
         self.on_loop(change)
+
+    @property
+    def catalog(self) -> Catalog:
+        return self.parts.catalog.current
 
     def problems(self) -> list[Problem]:
         async def collect() -> list[Problem]:
@@ -222,9 +233,12 @@ class EmbeddedParts:
 
     def _follow(self, record: dict[str, Any]) -> None:
         self._record = record
+        if CATALOG in record and not self.database.options.read_only and record[CATALOG] is not self._enforced:
+            self._enforced = record[CATALOG]
+            self.database.enforce_unique(Catalog.of(record[CATALOG]).rules)  # before another thread can read them
         for part in self.parts:
             # The other parts only tell the writer what to do.
-            if not self.database.options.read_only or isinstance(part, TimeRules | SeriesPolicies):
+            if not self.database.options.read_only or isinstance(part, DatabaseCatalog | TimeRules | SeriesPolicies):
                 part.follow(record)
 
     # ---- before a purge

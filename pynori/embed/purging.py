@@ -22,7 +22,7 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 
 from pynori import limits
 from pynori.documents.horizons import LAST_PURGED, positions_under
-from pynori.embed.store import INDEXES, data_directory_of
+from pynori.embed.folder_files import INDEXES, data_directory_of
 from pynori.errors import PynoriError, with_our_errors
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import BoundFolder

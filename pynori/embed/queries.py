@@ -87,9 +87,6 @@ class EmbeddedQueries(Part):
         definitions = FolderDefinitions(
             database.directory, database.id, database.options.key, database.options.read_only
         )
-        if not database.options.read_only:
-            definitions.give_rules_to(database.enforce_unique)
-        self.unique_rules = definitions.unique_rules
         threads = IndexThreads(self._thread.pool)
         self.indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
         self._history = HistoryFile(database.directory, database.options.key)
@@ -220,20 +217,13 @@ class EmbeddedQueries(Part):
         return self._on_loop(read)
 
     def put(self, definitions: list[dict[str, Any]]) -> None:
-        self._change_definitions(lambda: self.indexes.put(*definitions))
+        self._on_loop(lambda: self.indexes.put(*definitions))
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         return self._on_loop(lambda: self.indexes.while_still(index, call))
 
     def delete(self, name: str) -> None:
-        self._change_definitions(lambda: self.indexes.delete(name))
-
-    def _change_definitions(self, change: Callable[[], Awaitable[object]]) -> None:
-        """Make a change, and wait until the writer has adopted the unique rules, and so stored them for the C API."""
-        rules = self.unique_rules()
-        self._on_loop(change)
-        if self.unique_rules() != rules:
-            self._on_loop(self._database.finish_writes)
+        self._on_loop(lambda: self.indexes.delete(name))
 
 
 def _answer_of(finished: Finished) -> Answer:

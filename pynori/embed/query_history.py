@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from pynori.documents.scan_counts import ScanCount
-from pynori.embed.store import data_directory_of
+from pynori.embed.folder_files import data_directory_of
 from pynori.errors import PynoriError
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file

@@ -31,8 +31,9 @@ from pynori.documents.database import REPLICATION_POSITION
 from pynori.documents.horizons import POSITIONS, positions_under
 from pynori.dumps.catalog import is_set
 from pynori.embed.definitions import save_configuration, save_definitions
+from pynori.embed.folder_files import INDEXES, data_directory_of
 from pynori.embed.merged_shards import merge_shards
-from pynori.embed.store import INDEXES, data_directory_of, make_store, open_store
+from pynori.embed.store import make_store, open_store
 from pynori.errors import AlreadyExists, InvalidArgument, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.files import filesystem

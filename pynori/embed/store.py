@@ -18,6 +18,7 @@ from pynori_core.storage import OVERWRITTEN_MARKER, is_vacant
 from pynori_core.writer import STRONG_COMMIT_ID, STRONG_EPOCH, UNGATED_COMMIT_ID
 
 from pynori.documents.kinds import BUCKETS_NOTE, Kind
+from pynori.embed.folder_files import NODE_TAG
 from pynori.errors import (
     DatabaseDoesNotExist,
     DatabaseInUse,
@@ -38,13 +39,10 @@ from pynori.runtime.files.replacement import finish_replacement, is_being_replac
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
 from pynori.upgrade.documents import open_upgraded
+from pynori.upgrade.embed import EMBEDDED_STEPS, EmbeddedFolder
+from pynori.upgrade.steps import run_steps
 
-NODE_TAG = "A"  # The node tag in change vectors. A server that runs alone uses the same.
 MEMORY = "mem://"
-DEFINITIONS = "indexes.json"
-CONFIGURATION = "configuration.json"
-INDEXES = "Indexes"
-PROBE = "embedding.json"
 MEMBER_REFUSAL = (
     "this folder is a member of a strong database, and only its server may change it. Write through the server's URL, "
     "or make an independent database with `pynori copy`."
@@ -104,6 +102,8 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
                 opened.callback(store.close)
                 _refuse_shard(store, location)
                 _require_reading_of_member(store, location, read_only)
+                if not read_only:
+                    run_steps(EMBEDDED_STEPS, EmbeddedFolder(directory, key), directory)
                 opened.pop_all()
             return store
         if filesystem.exists(directory / "PYNORI"):
@@ -126,18 +126,6 @@ def open_store(directory: Path, create: bool, key: Key | None = None, read_only:
             advice = ". To read a folder that cannot be written, pass read_only=True."
         failure.args = (with_real_paths(failure.message) + advice,)
         raise failure from error
-
-
-def data_directory_of(directory: Path) -> Path | None:
-    """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
-    parent = real_path(directory).parent
-    is_of_server = parent.name == "Databases" and filesystem.exists(parent.with_name("PYNORI"))
-    return parent.parent if is_of_server else None
-
-
-def server_indexes_of(directory: Path) -> Path:
-    """Return where a server keeps the indexes of one of its databases. A bound path stays bound."""
-    return directory / ".." / ".." / INDEXES / real_path(directory).name
 
 
 def is_member_folder(directory: Path, key: Key | None) -> bool:

@@ -18,7 +18,7 @@ from typing import Any, cast
 
 from pynori.cluster.commands import subscriptions as commands
 from pynori.cluster.commands.view import LargeTables, View
-from pynori.embed.store import NODE_TAG
+from pynori.embed.folder_files import NODE_TAG
 from pynori.errors import InvalidArgument
 from pynori.parts.part import Part
 from pynori.subscriptions.connection import WorkerConnection

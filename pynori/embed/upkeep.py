@@ -9,8 +9,8 @@ from pathlib import Path
 
 from pynori import limits
 from pynori.api.options import Options
+from pynori.embed.folder_files import INDEXES
 from pynori.embed.held import Held
-from pynori.embed.store import INDEXES
 from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
 from pynori.runtime.files import filesystem

@@ -160,7 +160,8 @@ With `idsOnly=true`, the response to a batch of puts and deletes may have their 
 
 A write that breaks a [unique rule](python-rules.md#unique-fields) gets 409 with the code `duplicate_value`. Its body
 names the `Rule`, its `UniqueFields`, and the `Id` of the document that has the value. RavenDB's clients raise their
-`ConcurrencyException`.
+`ConcurrencyException`. `POST /admin/catalog` declares and removes rules, with the `CatalogChange` of
+`pynori/documents/catalog.py`.
 
 `POST /bulk_docs/edit` serves the [updates](python-rules.md#writes-in-one-request) of `pynori.open`, and takes a request
 id. `pynori/documents/edits.py` defines its body, and `finds.py` the plan of the condition

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 from pynori.documents.database import Database
 from pynori.documents.time_rules import TIME_RULES
+from pynori.parts.catalog import DatabaseCatalog, checked_catalog
 from pynori.parts.compression import DatabaseCompression, checked_compression
 from pynori.parts.expiration import TimeRules, checked_configuration, rules_of
 from pynori.parts.part import Part
@@ -30,6 +31,7 @@ CONFIGURATIONS: Mapping[str, Callable[[Mapping[str, Any]], dict[str, Any]]] = {
     "TimeSeries": checked_series,
     "SchemaValidation": checked_schemas,
     "DocumentsCompression": checked_compression,
+    "Catalog": checked_catalog,
 }
 
 
@@ -40,6 +42,7 @@ class Parts:
         self._owner = database.owner
         self._parts: list[Part] = []
         self.tasks = TaskRunner(host, database.name)
+        self.catalog = self.add(DatabaseCatalog(database))
         self.add(DatabaseSchemas(database))
         self.add(DatabaseCompression(database))
         self.revisions = self.add(DatabaseRevisions(database, self.tasks))

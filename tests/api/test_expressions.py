@@ -253,7 +253,8 @@ def test_unique_values_are_known_before_their_index_has_them(memory: pynori.Data
             rows.put({"code": f"{code} {step}"})
             with pytest.raises(errors.DuplicateValue):
                 memory.put("rows/", {"code": code})
-        memory.reset_index("Unique/Rows/code")
+        memory.delete_index("Unique/Rows/code")
+        memory.collection("Rows", unique=["code"])
     assert all(rows.put({"code": code}) for code in ("c0", "c1", "c2"))
 
 

@@ -13,16 +13,18 @@ from pynori_core.documents import Batch
 from pynori_core.tools import backup_records, check
 
 import pynori
+from pynori.api.collection import collection_of
 from pynori.api.document import members_of
 from pynori.api.unique_values import value_of
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.unique_rules import UniqueRule
-from pynori.embed.definitions import save_definitions
+from pynori.embed.definitions import read_configuration, save_configuration
 from pynori.embed.store import open_store
 from pynori.errors import DuplicateValue, InvalidArgument
 from pynori.runtime.time.clock import SystemClock
 from pynori.server.parts.unique_rules import DatabaseUniqueRules
+from tests.api.rules import force_rule, record_with, with_forced_rules
 from tests.waiting import wait_until
 
 USERS = {"@metadata": {"@collection": "Users"}}
@@ -109,7 +111,7 @@ def test_a_unique_put_is_one_request(url, requests_of):
 def test_health_reports_earlier_duplicates_until_they_are_gone(server, url):
     with pynori.open(url) as db, HttpClient(server.url) as client:
         first, second = db.collection("Users").put_many([{"email": "ada"}] * 2)
-        users = db.collection("Users", unique=["email"])
+        users = with_forced_rules(db, "Users", unique=["email"])
         wait_until(lambda: f"'{first}' and '{second}'" in json.dumps(client.get_json("/health")))
         send(server, db, "PUT", f"/docs?id={first}", {**TAKEN, "visits": 1})
         users.delete(second)
@@ -119,7 +121,7 @@ def test_health_reports_earlier_duplicates_until_they_are_gone(server, url):
 @pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
 def test_the_writer_and_the_client_agree_on_equal_values(memory, options):
     rule = UniqueRule("Rows", (("v",),), **options)
-    memory.backend.declare_rule(rule)
+    force_rule(memory, rule)
     owners = {}
     for number, scalar in enumerate(SCALARS):
         id = f"rows/{number}"
@@ -141,7 +143,7 @@ def test_duplicates_are_the_documents_with_equal_values(memory, options, paths):
         body = f'{{"v":{scalar},"box":{{"v":1}},"@metadata":{{"@collection":"Rows"}}}}'.encode()
         groups.setdefault(value_of(rule, members_of(body)), []).append(memory.put(f"rows/{number:03}", body).id)
     del groups[None]
-    memory.backend.declare_rule(rule)
+    force_rule(memory, rule)
     assert [group.ids for group in memory.collection("Rows").duplicates()] == sorted(groups.values())
 
 
@@ -213,7 +215,7 @@ def test_a_rule_that_cannot_be_built_stops_only_its_own_new_values(tmp_path):
     data = tmp_path / "data.pynori"
     data.write_bytes(data.read_bytes().replace(b"user-250-", b"USER-250-"))
     rules = [UniqueRule("Users", (("email",),)), UniqueRule("Items", (("sku",),))]
-    save_definitions(tmp_path, {rule.name: rule.definition() for rule in rules}, {}, None)
+    save_configuration(tmp_path, record_with(*rules), None)
     with pynori.open(tmp_path) as db:
         with pytest.raises(pynori.errors.Unavailable, match=r"'Unique/Users/email' takes no new values.*page"):
             db.put("users/new", {"email": "new"})
@@ -233,7 +235,7 @@ def test_an_import_into_a_folder_obeys_its_schema_and_a_rule_that_no_writer_has_
         db.collection("Users").set_schema({"properties": {"email": {"maxLength": 3}}})
         db.collection("Users").put({"email": "ada"})
     rule = UniqueRule("Users", (("email",),))
-    save_definitions(folder, {rule.name: rule.definition()}, {}, None)
+    save_configuration(folder, read_configuration(folder, None) | record_with(rule), None)
     (tmp_path / "users.csv").write_text("email,n\nbob,1\nada,2\nbob,3\nlonger,4\n", encoding="utf-8")
     arguments = ["import", tmp_path / "users.csv", "--folder", folder, "--collection", "Users"]
     ended = subprocess.run([sys.executable, "-m", "pynori", *arguments], capture_output=True, text=True, check=False)
@@ -244,8 +246,8 @@ def test_an_import_into_a_folder_obeys_its_schema_and_a_rule_that_no_writer_has_
 
 def test_a_failed_declaration_stops_only_the_writes_of_its_collection(db):
     db.put("items/1", {"sku": 1})
-    db.put_index("Unique/Items/sku", "from d in docs.Items select new { d.sku }")
-    items = db.collection("Items", unique=["sku"])
+    db.put("items/2", {"sku": 1})
+    items = collection_of(db.connected, "Items", unique=["sku"])  # As with asyncio, the next write declares it.
     users = db.collection("Users", unique=["email"])
     id = users.put({"email": "ada"})
     assert users.upsert({"email": "ada"}, on="email") == id
@@ -258,10 +260,11 @@ def test_a_failed_declaration_stops_only_the_writes_of_its_collection(db):
         lambda: items.upsert({"sku": 1}, on="sku"),
         lambda: db.update("items/1", sku=2),
     ):
-        with pytest.raises(InvalidArgument, match="index name"):
+        with pytest.raises(DuplicateValue, match="cannot be declared"):
             write()
-    db.delete_index("Unique/Items/sku")
-    with pytest.raises(DuplicateValue):
+    assert items.duplicates() == [("Unique/Items/sku", ["items/1", "items/2"])]
+    db.delete("items/2")
+    with pytest.raises(DuplicateValue, match="must be unique"):
         items.put({"sku": 1})
 
 
@@ -279,7 +282,7 @@ def test_health_reports_a_rule_until_it_is_built_or_deleted(tmp_path, monkeypatc
 
     overwrite(b"USER")
     rules = [UniqueRule("Users", (("email",),)), UniqueRule("Items", (("sku",),))]
-    record = {"Indexes": {rule.name: rule.definition() for rule in rules}}
+    record = record_with(*rules)
 
     async def steps():
         database = Database(open_store(tmp_path, False, None), tmp_path, "db", DatabaseOptions(), SystemClock())
@@ -307,7 +310,7 @@ def test_duplicates_are_listed_without_a_scan_unless_they_are_many(db, monkeypat
     with db.batch() as batch:
         for number, id in enumerate(ids):
             batch.put(id, {"n": max(number, 299)})
-    rows = db.collection("Rows", unique=["n"])
+    rows = with_forced_rules(db, "Rows", unique=["n"])
     with monkeypatch.context() as patch:
         patch.setattr(db.backend, "scan", None)
         assert rows.duplicates() == [("Unique/Rows/n", ids[:300])]

@@ -3,6 +3,9 @@
 import json
 from functools import partial
 
+import msgspec
+
+from pynori.documents.catalog import change_adding
 from pynori.documents.unique_rules import UniqueRule
 from tests.concurrency.http_caller import stable, waiting_query
 from tests.concurrency.queries import INDEXES, QUERIES, index_definition, parameters_of
@@ -23,7 +26,7 @@ def prepare(caller):
         caller.call("POST", "counters", {"Documents": [increment(id, number)]})
         caller.call("POST", "timeseries", appends(200), docId=id)
     caller.call("PUT", "admin/indexes", {"Indexes": [index_definition(name, 0) for name in INDEXES]})
-    caller.call("PUT", "admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
+    caller.call("POST", "admin/catalog", msgspec.to_builtins(change_adding(UNIQUE_RULE)))
     for text in QUERIES.values():
         caller.query(text, **parameters_of(text))
 

@@ -47,6 +47,6 @@ def test_rules_of_a_collection_with_a_newer_letter_are_those_of_every_version():
         collection = db.collection("\ua7cbone", unique=["e"])
         collection.set_schema({"required": ["e"]})
         collection.put({"e": 1})
-        assert "Unique/_one/e-bb86c0d3" in str(db.indexes())
+        assert "Unique/_one/e-bb86c0d3" in str(db.catalog())
         with pytest.raises(pynori.errors.SchemaViolation):
             collection.put({})

@@ -7,7 +7,7 @@ import pytest
 import pynori
 from pynori import Migration, Rename, errors
 from pynori.cluster.model import strong
-from pynori.drill.strong_clients import UNIQUE_RULE
+from pynori.drill.strong_clients import DECLARATION
 from tests.cluster import cluster_of_nodes
 from tests.sharding.databases import EVENTUAL, Db, Refused, put
 from tests.waiting import until, wait_until
@@ -38,14 +38,13 @@ def test_unique_rules_and_migrations_are_refused(cluster):
 
 
 def test_a_new_unique_rule_can_be_sent_again_while_the_conversion_waits(cluster):
-    indexes = {"Indexes": [UNIQUE_RULE.definition()]}
     with cluster.database(0, 2) as database:
         database.ask("POST", "/admin/replication/pause")
         database.server.ask("POST", "/admin/databases/consistency", name=database.name, mode="strong")
-        reply = database.send("PUT", "/admin/indexes", indexes)
+        reply = database.send("POST", "/admin/catalog", DECLARATION)
         assert reply.status == 503 and b"what the conversion waits for" in reply.body
         database.ask("POST", "/admin/replication/pause", value="false")
-        wait_until(lambda: database.ask("PUT", "/admin/indexes", indexes), ignore=(Refused,))
+        wait_until(lambda: database.ask("POST", "/admin/catalog", DECLARATION), ignore=(Refused,))
 
 
 def test_strong_handles_and_migrations_can_try_again_while_the_conversion_waits(cluster):

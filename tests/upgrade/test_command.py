@@ -22,6 +22,7 @@ from pynori.documents.unique_rules import UniqueRule
 from pynori.drill.launcher import LaunchedServer
 from pynori.runtime.system.host import DiskUsage
 from pynori.upgrade.cli import plan
+from pynori.upgrade.parts import index_of_rule
 from pynori.upgrade.server.advice import advice_for_earlier_release, tasks_that_would_stop
 from tests.backup.test_commands import run
 from tests.compat import make_encrypted
@@ -287,7 +288,7 @@ def test_replicas_that_will_become_strong_are_named_with_the_step_that_prevents_
 def test_a_unique_rule_of_a_multi_master_database_is_named_with_the_conversion() -> None:
     rule = UniqueRule("Users", (("email",),))
     settings = {"Replication.Consistency": "Eventual"}
-    tables = tables_with(Topology={"Members": ["A", "B"]}, Settings=settings, Indexes={rule.name: rule.definition()})
+    tables = tables_with(Topology={"Members": ["A", "B"]}, Settings=settings, Indexes={rule.name: index_of_rule(rule)})
     [advice] = advice_for_earlier_release(tables)
     assert rule.name in advice and "pynori database consistency Shop strong" in advice
 

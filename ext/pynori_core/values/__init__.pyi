@@ -12,6 +12,9 @@ def stored_indexes(
 ) -> list[tuple[bytes, int, bytes, int, int, int]]:
     """Return the collection, number, columns, state, rule and hour of last use of each index, or of one collection."""
 
+def encode_columns(descriptions: Document) -> bytes:
+    """Return the stored form of the `Columns` of an object, which are as in a plan. Raises ValueError."""
+
 def define_batch(collection_key: bytes, columns: bytes) -> Batch:
     """Return the batch that defines an index, which has then to be built."""
 

@@ -14,6 +14,7 @@ from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ITEM_DOCUMENT, Batch, CommandHeader, DocumentSnapshot, DocumentTables, Item, Snapshot, Text,
     collection_find, identifier_key, item_decode, snapshot_exception, snapshot_view, tables_set,
 )
+from pynori_core.encoding cimport BlittableValue, blittable_count, document_view
 from pynori_core.trees cimport RowScan, Tree, scan_next, scan_start
 
 cdef enum:
@@ -70,6 +71,25 @@ cdef Batch batch_of(IndexOrder order, bytes collection_key, bytes payload):
     if order.action in (ACTION_DEFINE, ACTION_FILL):
         batch.body_bytes += len(body)      # so that a full disk refuses it
     return batch
+
+
+def encode_columns(descriptions not None):
+    cdef BlittableValue root, columns, description
+    cdef Output encoded
+    cdef uint32_t index
+    document_view(descriptions, &root)
+    columns = member_of(&root, b"Columns")
+    output_init(&encoded, 0)
+    try:
+        for index in range(blittable_count(&columns)):
+            description = element_of(&columns, index)
+            if not described_column_append(&encoded, &description):
+                raise ValueError("a column is malformed")
+        if encoded.failure != OK:
+            raise MemoryError()
+        return encoded.data[:encoded.size] if encoded.size else b""
+    finally:
+        output_release(&encoded)
 
 
 def define_batch(bytes collection_key not None, bytes columns not None):

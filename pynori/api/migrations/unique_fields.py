@@ -18,8 +18,7 @@ from pynori.api.migrations.workspace import Workspace
 from pynori.api.names import folded
 from pynori.api.unique_values import quick_value_of
 from pynori.documents.unique_rules import Path, UniqueRule
-from pynori.errors import InvalidArgument, PynoriError
-from pynori.letters import to_lower
+from pynori.errors import PynoriError
 from pynori.runtime.reporting.callers import warn_caller
 
 
@@ -30,18 +29,13 @@ def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[Uniqu
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
         paths = tuple(sorted(moved.values()))  # as `unique=` declares them
         renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
-        if to_lower(renamed.name) == to_lower(rule.name) and set(paths) != set(rule.paths):
-            raise InvalidArgument(
-                f"the rule '{rule.name}' cannot follow a rename that changes only case, since index names ignore "
-                "that. Delete the index before the migration, and pass the new name to unique=."
-            )
         if all(set(other.paths) != set(paths) for other in rules):
             yield renamed
 
 
 def known_rules(database: Connected) -> list[UniqueRule]:
     """Return the unique rules of all collections, also those that the program's next write will declare."""
-    rules = [rule for rule, is_stored in database.unique.copy().items() if not is_stored]
+    rules = [rule for rule in database.pending_declarations() if isinstance(rule, UniqueRule)]
     with suppress(PynoriError):  # A restricted token may not list the indexes.
         rules += database.backend.unique_rules()
     return list({(folded(rule.collection), rule.paths): rule for rule in rules}.values())

@@ -14,7 +14,7 @@ from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, reduce
 from itertools import product
 from typing import Any, Final, NamedTuple
 from uuid import UUID
@@ -40,11 +40,14 @@ from pynori.api.querying.conditions import (
     StartsWith,
 )
 from pynori.api.querying.edit_plans import condition_tree, declared_field, ticks_of
+from pynori.api.querying.fields import Field, as_field
 from pynori.api.querying.needed_fields import tested_paths
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.sort_keys import SortKey
+from pynori.documents.catalog import IndexColumn
 from pynori.documents.edits import Tree
 from pynori.documents.finds import BRANCHES_MAX, ORDER_COLUMNS_MAX, TESTS_MAX, ColumnReading, FindPlan, ListRule
+from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin
 
 _READINGS: Final[dict[Any, ColumnReading]] = {
@@ -166,6 +169,28 @@ def _default_of(path: FieldPath, field: _Field) -> tuple[Any, ...]:
 
 def _column(field: _Field, fans_out: bool = False, is_descending: bool = False) -> Tree:
     return field.names, field.reading, fans_out, is_descending, *field.default
+
+
+def declared_column(root: FieldPath, given: str | Field) -> IndexColumn:
+    """Return the column that serves the equalities, ranges and order of a field in `indexes=`.
+
+    A name may have dots between the names of nested fields, and a leading minus for descending order.
+    """
+    if isinstance(given, str):
+        key = SortKey(reduce(FieldPath.child, given.removeprefix("-").split("."), root), given.startswith("-"))
+    else:
+        key = SortKey(as_field(given)._path.under(root), given._is_descending, given._ignores_case)
+    path = key.path
+    try:
+        field = _folding(_field_of(path)) if key.ignores_case else _field_of(path)
+    except NeedsClient:
+        raise InvalidArgument(
+            f"'{path.title}' cannot be indexed, because only its class can tell its value from the stored one"
+        ) from None
+    # As in `_test_of`, the nested field of a dict may turn out to be in the items of a list.
+    may_be_in_list = path.root is Any and len(path.steps) > 1 and not key.is_descending
+    fans_out = path.is_list or path.is_fanned_out or may_be_in_list
+    return IndexColumn(field.names, field.reading, fans_out, key.is_descending, field.default)
 
 
 def _folding(field: _Field) -> _Field:

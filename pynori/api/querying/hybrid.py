@@ -26,7 +26,7 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, any_of
 from pynori.api.querying.spellings import search_clause
-from pynori.documents.unique_rules import csharp_access
+from pynori.documents.csharp_paths import csharp_access
 from pynori.errors import IndexDoesNotExist, InvalidArgument
 from pynori.letters import to_lower
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.model.shardable import CORRECTIONS, find_corrections
@@ -10,19 +10,12 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state.replica import Replica
 from pynori.letters import to_lower
 
-IndexCheck = Callable[[dict[str, Any], Iterable[Mapping[str, Any]]], None]  # gets a record and new definitions
-
 
 class Definitions:
     """Reads and changes the definitions. `kind` is "Analyzers" or "Sorters"."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._index_checks: list[IndexCheck] = []
-
-    def register_index_check(self, check: IndexCheck) -> None:
-        """Add a function that raises for definitions which a database must not get."""
-        self._index_checks.append(check)
 
     def index_tables(self, db: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
         """`Indexes` and `AutoIndexes` of a database's record, shared: not to be changed."""
@@ -31,9 +24,6 @@ class Definitions:
 
     async def change_indexes(self, command: str, fields: Mapping[str, Any], version: int = 1) -> tuple[int, Any]:
         """Propose one of the commands of `commands/indexes.py`; returns the raft index and the command's result."""
-        if command == "index.put":
-            for check in self._index_checks:
-                check(self._replica.record(fields["database"]), fields["definitions"])
         if command == "index.put" and is_shard(self._replica.record(fields["database"])):
             corrections = find_corrections(fields["definitions"])
             if corrections:

@@ -132,7 +132,7 @@ LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
 DEFINITIONS = (
     "Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes", "Revisions", "TimeSeries", "ConflictSolverConfig",
-    "SchemaValidation",
+    "SchemaValidation", "Catalog",
 )  # fmt: skip
 
 

@@ -29,7 +29,9 @@ async def configure(request: Request) -> Response:
     def change(record: dict[str, Any]) -> None:
         record[FIELD] = changed_schemas(record.get(FIELD), given)
 
+    opened = request.open_database()
     index = await request.server.state.records.update(request.database_name, change)
+    await opened.rules_file.finish()
     return json_response({"RaftCommandIndex": index})
 
 

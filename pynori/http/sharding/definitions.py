@@ -7,6 +7,7 @@ from pynori.http.sharding.rules import ANY_SHARD, DEFINITION, Rules
 RULES: Rules = {
     "DELETE /admin/analyzers": DEFINITION,
     "PUT /admin/analyzers": DEFINITION,
+    "POST /admin/catalog": DEFINITION,
     "PUT /admin/configuration/client": DEFINITION,
     "PUT /admin/configuration/settings": DEFINITION,
     "DELETE /admin/connection-strings": DEFINITION,
@@ -29,6 +30,7 @@ RULES: Rules = {
     "DELETE /admin/timeseries/policy": DEFINITION,
     "PUT /admin/timeseries/policy": DEFINITION,
     "GET /analyzers": ANY_SHARD,
+    "GET /catalog": ANY_SHARD,
     "GET /configuration/client": ANY_SHARD,
     "GET /data-archival/config": ANY_SHARD,
     "GET /definition": ANY_SHARD,

@@ -65,7 +65,7 @@ from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.databases.removal import Removal
 from pynori.server.parts.tenants.part import Tenants
-from pynori.server.parts.unique_rules import refuse_multi_master, refuse_new_rules
+from pynori.server.parts.unique_rules import refuse_multi_master
 from pynori.server.process import open_files
 
 T = TypeVar("T")
@@ -100,7 +100,6 @@ class Databases(OpenDatabases):
         """Without `unload_rules` all databases stay loaded. `is_damaged` gets the lower-case name of a database."""
         super().__init__(files, state, clock, tenants, etl_folders)
         self.default_consistency = default_consistency
-        state.definitions.register_index_check(refuse_new_rules)
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
         self.removal = Removal(self, self._instances, state, clock, is_damaged)

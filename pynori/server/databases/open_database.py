@@ -30,6 +30,7 @@ from pynori.indexes.worker import IndexThreads
 from pynori.letters import to_lower
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
+from pynori.parts.rules_file import RulesFile
 from pynori.queries.pipeline.cache import Pipelines
 from pynori.queries.pipeline.held import HeldMoments
 from pynori.queries.running import RunningQueries
@@ -58,6 +59,7 @@ from pynori.server.tasks.replication_standby import ReplicationStandby
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.subscriptions.part import Subscriptions
+from pynori.upgrade.server.old_rules import OldRules
 
 UNFOLLOWED = "a record that cannot be followed"  # the name under which tombstones are held meanwhile
 
@@ -111,6 +113,9 @@ class OpenDatabase:
         self.time_rules = parts.time_rules
         self.tasks = parts.tasks
         self.revisions = parts.revisions
+        self.catalog = parts.catalog
+        self.rules_file = parts.add(RulesFile(database))
+        parts.add(OldRules(self.name, state))
         parts.add(self.mode)
         self.unique = parts.add(DatabaseUniqueRules(database, record, state))
         parts.add(FirstCopy(database, record, state.node_tag, clock))

@@ -17,6 +17,7 @@ from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
 from pynori.letters import to_lower
+from pynori.parts.catalog import checked_catalog
 from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
@@ -74,6 +75,8 @@ def checked_record(given: Mapping[str, Any]) -> Record:
     check_separator(record.get("Client") or {})
     if record.get("SchemaValidation") is not None:
         record["SchemaValidation"] = checked_schemas(record["SchemaValidation"])
+    if (catalog := typed(record, Catalog=OBJECT).get("Catalog")) is not None:
+        record["Catalog"] = checked_catalog(catalog)
     misspelt = typed(record, DocumentCompression=OBJECT).get("DocumentCompression")  # by the official Python client
     if compression := record.get("DocumentsCompression") or misspelt:
         record["DocumentsCompression"] = checked_compression(compression)

@@ -10,9 +10,8 @@ the other shards have committed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import closing, suppress
-from typing import Any
 
 from pynori_core.documents import Batch, key_of, now_ticks
 from pynori_core.writer import CollectionFilter
@@ -24,28 +23,29 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
-from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of, rules_of
+from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
+from pynori.parts.catalog import catalog_of
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 
 _ADVICE = "List all of them with Collection.duplicates() in Python, and change or delete the extra documents."
-_UNBUILT_ADVICE = "Remove the cause, or delete the index that has the name of the rule."
+_UNBUILT_ADVICE = "Remove the cause, or remove the rule with Database.delete_index()."
 _PROBE_INTERVAL_MS = 5_000  # while a rule is not built. The writer decides whether a probe leads to a new attempt.
 
 
-def refuse_new_rules(record: Record, definitions: Iterable[Mapping[str, Any]]) -> None:
-    """Raise InvalidArgument if some index definitions would give a multi-master database another unique rule.
+def refuse_new_rules(record: Record, rules: Iterable[UniqueRule]) -> None:
+    """Raise InvalidArgument if these rules would give a multi-master database another unique rule.
 
     While it is being converted, the error is Unavailable, so that clients try again.
     """
     if is_shard(record) or not is_multi_master(record):
         return
-    known_names = {rule.name for rule in rules_of(record["Indexes"].values())}
-    for rule in rules_of(definitions):
+    known_names = {rule.name for rule in catalog_of(record).rules}
+    for rule in rules:
         if rule.name in known_names:
             continue
         refusal = f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is"
@@ -59,10 +59,10 @@ def refuse_multi_master(record: Record, copy_count: int) -> None:
     """Raise InvalidArgument if a database with a unique rule would be multi-master with so many copies."""
     if copy_count < 2 or is_shard(record) or is_wanted_with(record, copy_count):
         return
-    for rule in rules_of((record.get("Indexes") or {}).values()):
+    for rule in catalog_of(record).rules:
         raise InvalidArgument(
             f"database '{record['DatabaseName']}' cannot be multi-master, because its unique rule '{rule.name}' needs "
-            "one order of writes. Delete the index of that name, or give the database strong consistency."
+            "one order of writes. Remove it with Database.delete_index(), or give the database strong consistency."
         )
 
 
@@ -85,9 +85,8 @@ class DatabaseUniqueRules(Part):
         self.follow(record)  # before any write, since the files may have the rules of another time
 
     def follow(self, record: Record) -> None:
-        indexes = record.get("Indexes") or {}
-        self.rules = rules_of(indexes.values())
-        self.marks = marks_of(indexes)
+        self.rules = catalog_of(record).rules
+        self.marks = marks_of(rule.name for rule in self.rules)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         self._expires = EXPIRATION in expiration.rules_of(record)

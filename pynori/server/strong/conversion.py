@@ -23,9 +23,9 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage
 from pynori.cluster.state import ClusterState
 from pynori.documents.kinds import Kind
-from pynori.documents.unique_rules import rules_of
 from pynori.documents.wire import counts_of, covers
 from pynori.errors import PynoriError, RaftConcurrency, Unavailable
+from pynori.parts.catalog import catalog_of
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.server.databases.databases import Databases
@@ -99,7 +99,7 @@ class Conversion:
     def _has_default_of_eventual(self) -> bool:
         """Return whether this server's setting makes multi-master what would otherwise become strong."""
         has_chosen = strong.setting_of(self._record) or strong.is_strong(self._record) or is_shard(self._record)
-        needs_one_order = bool(rules_of(self._record["Indexes"].values()))
+        needs_one_order = bool(catalog_of(self._record).rules)
         return not has_chosen and not needs_one_order and self._databases.default_consistency == strong.EVENTUAL
 
     @staticmethod

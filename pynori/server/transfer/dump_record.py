@@ -18,6 +18,7 @@ from typing import Any
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.cluster.model.strong import is_consistency_setting
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
 from pynori.dumps.merging import SEPARATOR, merge_configuration, replaced_rules
@@ -27,6 +28,7 @@ from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import SETTING_NAMES
 from pynori.letters import to_lower
+from pynori.parts.catalog import checked_catalog
 from pynori.parts.compression import checked_compression
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
@@ -48,6 +50,7 @@ from pynori.server.databases.record_checks import (
     checked_connection_string,
     checked_settings,
 )
+from pynori.server.parts.catalog import change_catalog
 from pynori.server.server import Server
 from pynori.server.tasks.etl.kinds import KINDS, etl_tasks
 from pynori.server.tasks.etl.pipeline import STEERING
@@ -62,6 +65,7 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
     "SchemaValidation": checked_schemas,
     "DocumentsCompression": checked_compression,
     "Client": checked_client,
+    CATALOG: checked_catalog,
 }
 CODE = ("Analyzers", "Sorters")
 STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
@@ -87,7 +91,7 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
             continue
         if field in WITH_SECRETS and not options.include_secrets:
             result.skip(KIND)
-        elif not options.is_admin:
+        elif not options.is_admin and field != CATALOG:
             result.leave_out(KIND, what, "only a database admin may export it")
         elif field in STRING_TYPES and not options.is_operator:
             result.leave_out(KIND, what, "it may contain passwords, which only an operator may export")
@@ -180,12 +184,18 @@ class RecordImport:
         def merge(record: Record) -> None:
             record[field] = merge_configuration(field, record.get(field), imported)
 
+        if field == CATALOG:
+            await self._change(field, partial(change_catalog, partial(self._imported_catalog, imported)))
+            return
         if self._options.is_restore:  # each file of a chain has the whole record
             await self._set(field, imported)
             return
         if field == "Client":
             imported = self._without_other_separator(imported)
         await self._change(field, merge)
+
+    def _imported_catalog(self, imported: Mapping[str, Any], stored: object) -> dict[str, Any]:
+        return dict(merge_configuration(CATALOG, None if self._options.is_restore else stored, imported))
 
     def _without_other_separator(self, client: Mapping[str, Any]) -> Mapping[str, Any]:
         """Leave out a separator that would change the meaning of the ids that the target's clients send."""

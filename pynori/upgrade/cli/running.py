@@ -7,7 +7,8 @@ from typing import Final
 
 import pynori
 from pynori.api.database import Database
-from pynori.embed.store import NODE_TAG, PROBE, open_store
+from pynori.embed.folder_files import NODE_TAG, PROBE
+from pynori.embed.store import open_store
 from pynori.errors import IndexDoesNotExist
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.runtime.files import filesystem

@@ -22,7 +22,7 @@ from pynori.cluster.consensus.store import Tables, read_tables
 from pynori.cluster.model import records
 from pynori.cluster.model.sharding import SEPARATOR, Shard, is_shard
 from pynori.embed.definitions import FolderDefinitions, read_configuration
-from pynori.embed.store import INDEXES, NODE_TAG, data_directory_of
+from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of
 from pynori.errors import Corrupt, InvalidArgument, StorageFailed, WrongKey
 from pynori.indexes.folders import IndexFolders, Owner, read_owner
 from pynori.indexes.progress import IndexProgress
@@ -38,6 +38,7 @@ from pynori.upgrade import indexes, keyvalue, sharding
 from pynori.upgrade.cli.plan import Plan, PlannedStep
 from pynori.upgrade.cli.reading import KeptChanging, is_in_use, read_unlocked
 from pynori.upgrade.documents import DATABASE_STEPS
+from pynori.upgrade.embed import EMBEDDED_STEPS, EmbeddedFolder
 from pynori.upgrade.server.advice import advice_for_earlier_release, tasks_that_would_stop
 from pynori.upgrade.server.directory_format import FORMAT, FORMAT_FILE, read_format
 from pynori.upgrade.server.folder_names import DatabaseFolders
@@ -146,6 +147,7 @@ def _survey_embedded_folder(plan: Plan) -> None:
     try:  # Each raises StorageFailed for a file of a newer release.
         FolderDefinitions(plan.path, "", key, read_only=True)
         read_configuration(plan.path, key)
+        plan.steps += _planned(EMBEDDED_STEPS, EmbeddedFolder(plan.path, key), plan.path)
     except Corrupt as error:
         plan.problems.append(error.message)
 

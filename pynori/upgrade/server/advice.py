@@ -12,10 +12,10 @@ from pynori.cluster.commands import backups
 from pynori.cluster.consensus.store import Tables
 from pynori.cluster.model import records, sharding, strong
 from pynori.cluster.model.task_definitions import tasks_in_list
-from pynori.documents.unique_rules import rules_of
 from pynori.errors import PynoriError
 from pynori.etl.definitions import UNENCRYPTED
 from pynori.etl.targets.sql import SqlTarget
+from pynori.parts.catalog import catalog_of
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.security.redaction import has_secrets
 from pynori.server.tasks.etl.kinds import EtlKind, OutgoingKind, etl_tasks
@@ -85,11 +85,11 @@ def _advice_for_database(record: Record) -> Iterator[str]:
             "upgrade, or start all nodes with `--consistency eventual`."
         )
     if strong.is_multi_master(record):
-        for rule in rules_of((record.get("Indexes") or {}).values()):
+        for rule in catalog_of(record).rules:
             yield (
                 f"The unique rule '{rule.name}' of database '{database}' will refuse new values for as long as that "
                 f"is multi-master. Run `{format_group_command('consistency', database, 'strong')}` before the "
-                "upgrade, or delete the index of that name."
+                "upgrade, or remove the rule with Database.delete_index()."
             )
     if record.get("ExternalReplications") or record.get("SinkPullReplications") or record.get("HubPullReplications"):
         yield f"The replication of database '{database}' with other Pynori clusters pauses until those are upgraded."

@@ -11,6 +11,7 @@ import pytest
 import pynori
 from pynori import errors
 from tests.api.contract.conftest import NAMES
+from tests.api.rules import with_forced_rules
 from tests.waiting import wait_until
 
 
@@ -36,13 +37,13 @@ def test_a_program_that_does_not_declare_the_field_keeps_it_unique(db: pynori.Da
         db.collection("Items").upsert({"sku": "tea"}, on="sku")
     early.collection("Items").put({"sku": "tea"})
     assert early.collection("Items").count("sku = 'tea'") == 2
-    with pytest.raises(errors.DuplicateValue):
-        db.collection("Items", unique=["sku"]).put({"sku": "tea"})
+    with pytest.raises(errors.DuplicateValue, match="cannot be declared unique"):
+        db.collection("Items", unique=["sku"])
 
 
 def test_earlier_duplicates_can_be_updated(db: pynori.Database) -> None:
     first, _ = db.collection("My items").put_many([{"a 'b\"": "tea"}, {"a 'b\"": "tea"}])
-    items = db.collection("My items", unique=["a 'b\""])
+    items = with_forced_rules(db, "My items", unique=["a 'b\""])
     assert items.update(first, n=1)["n"] == 1 and items.increment(first, n=1)["n"] == 2
     with pytest.raises(errors.DuplicateValue):
         items.put({"a 'b\"": "tea"})
@@ -51,8 +52,8 @@ def test_earlier_duplicates_can_be_updated(db: pynori.Database) -> None:
 def test_an_index_with_a_similar_name_declares_nothing(db: pynori.Database) -> None:
     db.put_index("Unique/Items/sku", "from d in docs.Items select new { d.sku }")
     assert len(db.collection("Items").put_many([{"sku": "tea"}, {"sku": "tea"}])) == 2
-    with pytest.raises(errors.InvalidArgument, match="index name"):
-        db.collection("Items", unique=["sku"]).put({"sku": "tofu"})
+    db.delete_index("Unique/Items/sku")
+    assert db.indexes() == {} and db.catalog() == {}
 
 
 @pytest.mark.parametrize("key", [None, bytes(range(32))])
@@ -105,14 +106,14 @@ def test_a_rule_may_be_compound_nested_and_case_insensitive(db: pynori.Database,
         connect().collection("Users").put({"shop": 1.0, "login": {"email": "äDA@X"}})
     assert (refusal.value.document_id, refusal.value.fields) == (ada, ["login.email", "shop"])
     assert users.upsert({"shop": 1, "login": {"email": "ÄDA@X"}}, on=("shop", "login.email")) == ada
-    assert len(db.query(f"from index '{refusal.value.rule}' where v0 = 'äda@x'")) == 2
     db.delete_index("Unique/Users/login.email/shop.ignore-case")
     assert users.put({"shop": 1, "login": {"email": "äda@x"}}) != ada
 
 
 def test_earlier_duplicates_are_listed(db: pynori.Database) -> None:
     ids = db.collection("Items").put_many({"sku": sku} for sku in ("tea", 7, "tea", "Tea", None, None))
-    items = db.collection("Items", unique=["sku"])
+    assert db.collection("Items").duplicates("sku") == [("Unique/Items/sku", sorted([ids[0], ids[2]]))]
+    items = with_forced_rules(db, "Items", unique=["sku"])
     assert items.duplicates() == [("Unique/Items/sku", sorted([ids[0], ids[2]]))]
     items.update(ids[0], sku="mate")
     assert items.duplicates() == []

@@ -24,6 +24,7 @@ from pynori_core.tools import digest_row
 
 from pynori import limits
 from pynori.cluster.model import strong
+from pynori.documents.catalog import Catalog
 from pynori.drill.strong_clients import UNIQUE_RULE, Act, Request, Response, StrongClients, put_command
 from pynori.http.strong import forwarding
 from pynori.keyvalue.types import HostOptions
@@ -179,15 +180,14 @@ class StrongWorld(World):
 
     def run(self) -> Result:
         options, timeout_ms, backlog_bytes, forwards_writes = tuning = self._choose_tuning()
-        rules = [] if "convert" in self.plan.weights else [UNIQUE_RULE]
+        catalog = Catalog().with_all([] if "convert" in self.plan.weights else [UNIQUE_RULE], are_checked=True)
         find_target = forwarding.find_target if forwards_writes else lambda request, tag: None
         with (
             mock.patch("pynori.documents.database.DocumentWriter", GatedWriter),
             mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
             mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
             mock.patch("pynori.server.strong.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
-            # No index runs here, so the rule cannot come from a definition.
-            mock.patch("pynori.server.parts.unique_rules.rules_of", lambda indexes: rules),
+            mock.patch("pynori.server.parts.unique_rules.catalog_of", lambda record: catalog),
             mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
             mock.patch.object(forwarding, "find_target", find_target),
             mock.patch.object(strong, "GROUPS_MAX", self.groups_max),

@@ -1,0 +1,119 @@
+"""Stores what a program declares for a collection in the database's catalog, and lists or removes declarations."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pynori import limits
+from pynori.api.backend import Backend
+from pynori.api.documents import Documents
+from pynori.api.models import DICTS
+from pynori.api.unique import duplicates_under
+from pynori.documents.catalog import (
+    INDEX_PREFIX,
+    CatalogChange,
+    CatalogEntry,
+    Declaration,
+    DeclaredIndex,
+    change_adding,
+)
+from pynori.documents.unique_rules import UNIQUE_PREFIX, UniqueRule
+from pynori.errors import DuplicateValue, Forbidden, InvalidArgument, OperationFailed, ReadOnly
+from pynori.letters import to_lower
+
+if TYPE_CHECKING:
+    from pynori.api.connected import Connected
+    from pynori.api.querying.fields import Field
+
+
+class Declarations(NamedTuple):
+    """What a collection declares, as returned by `Database.catalog`. `Database.delete_index` takes the names.
+
+    Attributes:
+        unique: The fields of each unique rule, by its name.
+        indexes: The fields of each declared index, by its name.
+    """
+
+    unique: dict[str, tuple[str, ...]]
+    indexes: dict[str, tuple[str, ...]]
+
+
+def list_declarations(backend: Backend) -> dict[str, Declarations]:
+    """Implement `Database.catalog`."""
+    return {
+        entry.declarations[0].collection: Declarations(
+            {rule.name: rule.fields for rule in entry.rules}, {index.name: index.fields for index in entry.indexes}
+        )
+        for entry in backend.catalog().collections.values()
+        if entry.declarations
+    }
+
+
+def index_of(documents: Documents[Any], given: str | Field | Sequence[str | Field]) -> DeclaredIndex:
+    """Return the index for one entry of `indexes=`. Raises InvalidArgument and UnknownField."""
+    from pynori.api.querying.find_plans import declared_column
+
+    fields = [given] if isinstance(given, str) or not isinstance(given, Sequence) else given
+    index = DeclaredIndex(documents.name, tuple(declared_column(documents.root, field) for field in fields))
+    index.validate()
+    return index
+
+
+def declare(database: Connected, declaration: Declaration) -> None:
+    """Store a declaration unless the catalog has it. Raises DuplicateValue if stored documents break a new rule.
+
+    A rule is put in force first, so that no duplicate can arise between its check and its first use.
+    """
+    backend = database.backend
+    for _ in range(limits.UPDATE_TRIES_MAX):  # Another program's failed check may remove the rule meanwhile.
+        entry = backend.catalog(declaration.collection).entry(declaration.collection)
+        if not entry.has(declaration):
+            backend.change_catalog(change_adding(declaration))
+        elif (rule := _unchecked_form(entry, declaration)) is None or not _check(database, rule):
+            return
+    raise OperationFailed(f"'{declaration.name}' cannot be declared, because other programs keep changing it")
+
+
+def _unchecked_form(entry: CatalogEntry, declaration: Declaration) -> UniqueRule | None:
+    stored = entry.stored_form(declaration) if isinstance(declaration, UniqueRule) else None
+    return stored if stored is not None and stored.name in entry.unchecked else None
+
+
+def _check(database: Connected, rule: UniqueRule) -> bool:
+    """Check the documents from before a rule, and return whether this program could record that they have passed."""
+    groups = duplicates_under(Documents(database, rule.collection, DICTS), [rule])
+    names = (rule.name,)
+    outcome = CatalogChange(rule.collection, failed=names) if groups else CatalogChange(rule.collection, passed=names)
+    is_recorded = False
+    with suppress(Forbidden, ReadOnly):  # The rule is that of a program which has ended before its check.
+        database.backend.change_catalog(outcome)
+        is_recorded = True
+    if not groups:
+        return is_recorded
+    first, second, *_ = groups[0].ids
+    error = DuplicateValue(
+        f"{', '.join(rule.fields)} cannot be declared unique, because the documents '{first}' and '{second}' have the "
+        "same value. List all such documents with Collection.duplicates(on=...), and change or delete the extra ones.",
+        first,
+        list(rule.fields),
+    )
+    error.rule = rule.name
+    raise error
+
+
+def remove_declaration(backend: Backend, name: str) -> bool:
+    """Remove the rule or the declared index with a name, and return whether there was one."""
+    if not isinstance(name, str):
+        raise InvalidArgument(f"the name of an index must be a string, got {name!r:.60}")
+    if not to_lower(name).startswith((to_lower(UNIQUE_PREFIX), to_lower(INDEX_PREFIX))):
+        return False
+    declarations = [named for entry in backend.catalog().collections.values() for named in entry.declarations]
+    matches = [named for named in declarations if named.name == name]
+    matches = matches or [named for named in declarations if to_lower(named.name) == to_lower(name)]
+    if len(matches) > 1:
+        raise InvalidArgument(f"'{name}' may mean {' or '.join(repr(named.name) for named in matches)}")
+    for named in matches:
+        backend.change_catalog(CatalogChange(named.collection, removed=(named.name,)))
+    return bool(matches)

@@ -1,0 +1,246 @@
+"""The *catalog* says what the collections of a database declare: their unique rules and their value indexes.
+
+It is the field `Catalog` of the database's record, and `CATALOG.md` describes it. An entry does not depend on the
+documents of its collection, and changes only by a `CatalogChange`. The client uses this module too, so it does not
+import the engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from pynori import limits
+from pynori.documents.edits import Tree
+from pynori.documents.finds import INDEX_COLUMNS_MAX, ColumnReading
+from pynori.documents.unique_rules import Path, UniqueRule
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.letters import to_lower
+
+FIELD: Final = "Catalog"
+FORMAT: Final = 1
+INDEX_PREFIX: Final = "Values/"  # begins the name of a declared index
+
+
+class IndexColumn(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """A field of a declared index, as its class reads it. `finds.py` explains the parts."""
+
+    path: Path
+    reading: ColumnReading = ColumnReading.JSON
+    fans_out: bool = False
+    is_descending: bool = False
+    default: tuple[str | int | float | bool | None, ...] = ()  # empty, or the value that stands for a missing one
+
+    @property
+    def title(self) -> str:
+        return ("-" if self.is_descending else "") + ".".join(self.path)
+
+    def tree(self) -> Tree:
+        return self.path, self.reading, self.fans_out, self.is_descending, *self.default
+
+
+class DeclaredIndex(msgspec.Struct, frozen=True, rename="pascal"):
+    """A value index that every instance builds, and keeps whether or not it is used."""
+
+    collection: str
+    columns: tuple[IndexColumn, ...]
+
+    @property
+    def fields(self) -> tuple[str, ...]:
+        return tuple(column.title for column in self.columns)
+
+    @property
+    def name(self) -> str:
+        return INDEX_PREFIX + "/".join([self.collection, *self.fields])
+
+    def validate(self) -> None:
+        """Raise InvalidArgument unless a value index can have these columns."""
+        if not 0 < len(self.columns) <= INDEX_COLUMNS_MAX:
+            raise InvalidArgument(f"an index must have 1 to {INDEX_COLUMNS_MAX} fields, got '{self.name[:200]}'")
+        if not all(column.path and len(column.default) <= 1 for column in self.columns):
+            raise InvalidArgument(f"each field of the index '{self.name[:200]}' needs a name, and at most one default")
+
+
+type Declaration = UniqueRule | DeclaredIndex
+
+
+class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True, forbid_unknown_fields=True):
+    """A change of the entry of one collection, and the body of `POST /admin/catalog`. Repeating it has no effect."""
+
+    collection: str
+    rules: tuple[UniqueRule, ...] = ()  # to add. A new one is in force at once, and is unchecked.
+    indexes: tuple[DeclaredIndex, ...] = ()  # to add, each in place of any with its name
+    passed: tuple[str, ...] = ()  # the names of rules under which no duplicates were found
+    failed: tuple[str, ...] = ()  # the names of rules to remove, unless they have passed
+    removed: tuple[str, ...] = ()  # the names of rules and indexes to remove
+
+
+class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    """What one collection declares."""
+
+    rules: tuple[UniqueRule, ...] = ()
+    unchecked: tuple[str, ...] = ()  # the names of rules whose older documents may have duplicates
+    indexes: tuple[DeclaredIndex, ...] = ()
+
+    @property
+    def declarations(self) -> tuple[Declaration, ...]:
+        return *self.rules, *self.indexes
+
+    def stored_form(self, rule: UniqueRule) -> UniqueRule | None:
+        """Return the rule that has the same fields as `rule`, and treats case as it does."""
+        same_fields = (stored for stored in self.rules if stored.paths == rule.paths)
+        return next((stored for stored in same_fields if stored.ignores_case == rule.ignores_case), None)
+
+    def has(self, declaration: Declaration) -> bool:
+        """Return whether adding a declaration would change nothing."""
+        if isinstance(declaration, DeclaredIndex):
+            return any(index.columns == declaration.columns for index in self.indexes)
+        stored = self.stored_form(declaration)
+        return stored is not None and declaration.time_paths <= stored.time_paths
+
+    def after(self, change: CatalogChange) -> CatalogEntry:
+        """Return the entry that a change leads to. Raises InvalidArgument."""
+        failed = set(change.failed).intersection(self.unchecked)
+        entry = self._without({*change.removed, *failed})
+        for rule in change.rules:
+            entry = entry._with_rule(rule)
+        for index in change.indexes:
+            if not entry.has(index):
+                others = (stored for stored in entry.indexes if stored.fields != index.fields)
+                entry = replace(entry, indexes=(*others, index))
+        return replace(entry, unchecked=tuple(name for name in entry.unchecked if name not in change.passed))
+
+    def _without(self, names: set[str]) -> CatalogEntry:
+        return replace(
+            self,
+            rules=tuple(rule for rule in self.rules if rule.name not in names),
+            unchecked=tuple(name for name in self.unchecked if name not in names),
+            indexes=tuple(index for index in self.indexes if index.name not in names),
+        )
+
+    def _with_rule(self, rule: UniqueRule) -> CatalogEntry:
+        """A stored rule may learn that a field holds timestamps, and never forgets it, so programs undo nothing."""
+        if (stored := self.stored_form(rule)) is not None:
+            widened = replace(stored, time_paths=stored.time_paths | rule.time_paths)
+            return replace(self, rules=tuple(widened if other is stored else other for other in self.rules))
+        if any(other.name == rule.name for other in self.rules):
+            raise InvalidArgument(f"a unique rule on other fields already has the name '{rule.name}'")
+        return replace(self, rules=(*self.rules, rule), unchecked=(*self.unchecked, rule.name))
+
+
+class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
+    """The entries of all collections that declare something."""
+
+    format: int = FORMAT
+    collections: Mapping[str, CatalogEntry] = {}  # by the lower-case name
+
+    @classmethod
+    def of(cls, stored: object) -> Catalog:
+        """Return the catalog in the field of a record, which may be None. Raises InvalidArgument."""
+        if isinstance(stored, Mapping) and stored.get("Format", FORMAT) != FORMAT:
+            raise InvalidArgument(f"the catalog has format {stored['Format']}, but this release reads format {FORMAT}")
+        try:
+            return msgspec.convert(stored or {}, cls)
+        except msgspec.ValidationError as error:
+            raise InvalidArgument(f"the catalog is malformed: {error}") from None
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the catalog as a record stores it, with lists in place of tuples."""
+        stored: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self, order="deterministic"))
+        return stored
+
+    @property
+    def rules(self) -> list[UniqueRule]:
+        return [rule for entry in self.collections.values() for rule in entry.rules]
+
+    @property
+    def indexes(self) -> list[DeclaredIndex]:
+        return [index for entry in self.collections.values() for index in entry.indexes]
+
+    def entry(self, collection: str) -> CatalogEntry:
+        return self.collections.get(to_lower(collection), _EMPTY_ENTRY)
+
+    def only(self, collection: str) -> Catalog:
+        """Return the catalog without the entries of other collections. With an empty name it stays whole."""
+        if not collection:
+            return self
+        key = to_lower(collection)
+        return Catalog(collections={key: self.collections[key]} if key in self.collections else {})
+
+    def after(self, change: CatalogChange) -> Catalog:
+        """Return the catalog that a change leads to. Raises InvalidArgument and LimitExceeded."""
+        key = to_lower(change.collection)
+        _validate_entry(key, CatalogEntry(change.rules, (), change.indexes))
+        entries = {**self.collections, key: self.entry(key).after(change)}
+        if entries[key] == _EMPTY_ENTRY:
+            del entries[key]
+        changed = Catalog(collections=entries)
+        if change.rules or change.indexes:
+            changed._validate_size(key)
+        return changed
+
+    def with_all(self, declarations: Iterable[Declaration], *, are_checked: bool) -> Catalog:
+        """Return the catalog with some more declarations. Raises as `after` does."""
+        catalog = self
+        for declaration in declarations:
+            if catalog.entry(declaration.collection).has(declaration):
+                continue
+            change = change_adding(declaration)
+            catalog = catalog.after(replace(change, passed=(declaration.name,)) if are_checked else change)
+        return catalog
+
+    def merged(self, other: Catalog) -> Catalog:
+        """Return the catalog with the declarations of another database, whose rules have not seen these documents."""
+        return self.with_all([*other.rules, *other.indexes], are_checked=False)
+
+    def validate(self) -> None:
+        """Raise InvalidArgument or LimitExceeded unless changes could have led to this catalog."""
+        for key, entry in self.collections.items():
+            _validate_entry(key, entry)
+        self._validate_size(*self.collections)
+
+    def _validate_size(self, *keys: str) -> None:
+        for key in keys:
+            if len(self.entry(key).declarations) > limits.COLLECTION_DECLARATIONS_MAX:
+                raise LimitExceeded(
+                    f"collection '{key}' can declare at most {limits.COLLECTION_DECLARATIONS_MAX} unique rules and "
+                    "indexes (COLLECTION_DECLARATIONS_MAX)"
+                )
+        if len(msgspec.json.encode(self)) > limits.CATALOG_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"the catalog of a database must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
+                "(CATALOG_SIZE_BYTES_MAX). Remove declarations that are no longer needed."
+            )
+
+
+_EMPTY_ENTRY: Final = CatalogEntry()
+
+
+def change_adding(declaration: Declaration) -> CatalogChange:
+    if isinstance(declaration, DeclaredIndex):
+        return CatalogChange(declaration.collection, indexes=(declaration,))
+    return CatalogChange(declaration.collection, rules=(declaration,))
+
+
+def read_change(given: object) -> CatalogChange:
+    """Return the change in some JSON. Raises InvalidArgument."""
+    try:
+        return msgspec.convert(given, CatalogChange)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"the change of the catalog is malformed: {error}") from None
+
+
+def _validate_entry(key: str, entry: CatalogEntry) -> None:
+    if not 0 < len(key.encode()) <= limits.ID_SIZE_BYTES_MAX:
+        raise InvalidArgument(f"a collection's name must have 1 to {limits.ID_SIZE_BYTES_MAX} bytes, got '{key[:60]}'")
+    for declaration in entry.declarations:
+        if to_lower(declaration.collection) != key:
+            raise InvalidArgument(f"'{declaration.name[:200]}' does not belong to the collection '{key}'")
+    for rule in entry.rules:
+        if not rule.paths or not all(rule.paths):
+            raise InvalidArgument(f"a unique rule of '{key}' needs at least one field, and a name for each")
+    for index in entry.indexes:
+        index.validate()

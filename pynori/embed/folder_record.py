@@ -1,0 +1,42 @@
+"""Reads the record of an embedded database when it is opened, and imports little for a folder that has none."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pynori.documents.catalog import FIELD, Catalog
+from pynori.embed.folder_files import CONFIGURATION
+from pynori.errors import Corrupt, StorageFailed
+from pynori.runtime.files import filesystem
+from pynori.runtime.files.folders import RULES_FILE
+from pynori.security.keys import Key
+from pynori.upgrade.embed import EmbeddedFolder, with_old_rules
+
+
+class FolderRecord(NamedTuple):
+    fields: dict[str, Any]
+    catalog: Catalog
+    has_all_rules: bool = True  # Otherwise some may be in a damaged file, and the writer keeps its stored ones.
+
+    @property
+    def needs_parts(self) -> bool:
+        """Whether the record asks for more than the writer does by itself."""
+        return bool(self.fields.keys() - {FIELD})
+
+
+def read_record(directory: Path | None, database_id: str, key: Key | None) -> FolderRecord:
+    """Return the record of a folder, or an empty one for a database in memory. Raises Corrupt or StorageFailed."""
+    fields: dict[str, Any] = {}
+    if directory is None:
+        return FolderRecord(fields, Catalog())
+    if any(filesystem.exists(directory / name) for name in (CONFIGURATION, RULES_FILE)):
+        from pynori.embed.definitions import read_configuration
+
+        fields = read_configuration(directory, key)
+    has_all_rules = True
+    try:
+        fields = with_old_rules(fields, EmbeddedFolder(directory, key), database_id)
+    except Corrupt, StorageFailed:  # Queries report it.
+        has_all_rules = FIELD in fields
+    return FolderRecord(fields, Catalog.of(fields.get(FIELD)), has_all_rules)

@@ -1,0 +1,92 @@
+"""Declared indexes, and where the catalog goes with its database."""
+
+import os
+import subprocess
+import sys
+from dataclasses import dataclass, field
+
+import pytest
+
+import pynori
+from pynori import limits
+from pynori.documents import value_indexes as value_index_module
+from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation, UnknownField
+from tests.api.value_worlds import RUNS_UNTIL_INDEXED, built_count, check, value_indexes
+from tests.servers import RestartableServer
+from tests.waiting import wait_until
+
+
+@dataclass
+class Order:
+    state: str
+    total: int = 0
+    tags: list[str] = field(default_factory=list)
+
+
+def command(*words):
+    subprocess.run([sys.executable, "-m", "pynori", *map(str, words)], check=True, capture_output=True)
+
+
+def test_declared_indexes_are_built_unasked_and_serve_their_selections(tmp_path):
+    with pynori.open(tmp_path) as db:
+        db.collection(Order).put_many(Order("ab"[number % 2], number, [f"t{number % 3}"]) for number in range(60))
+        orders = db.collection(Order, indexes=[("state", "-total"), "tags"])
+        wait_until(lambda: built_count(db) == 2)
+        fields = orders.fields
+        for _ in range(RUNS_UNTIL_INDEXED):
+            assert orders.where(fields.state == "a").order_by(-fields.total).first().total == 58
+            assert orders.where(fields.tags.contains("t1")).count() == 20
+        assert len(value_indexes(db).stored()) == 2
+    assert check(tmp_path) == []
+
+
+def test_a_declared_index_goes_only_once_it_is_no_longer_declared(memory, monkeypatch):
+    memory.collection(Order, indexes=["state"]).put(Order("a"))
+    wait_until(lambda: built_count(memory) == 1)
+    later = value_index_module.hour_now() + limits.VALUE_INDEX_UNUSED_HOURS + 1
+    monkeypatch.setattr(value_index_module, "hour_now", lambda: later)
+    value_indexes(memory).drop_unused()
+    assert built_count(memory) == 1
+    memory.delete_index("Values/Orders/state")
+    wait_until(lambda: value_indexes(memory).drop_unused() or built_count(memory) == 0)
+
+
+@pytest.mark.parametrize(
+    ("index", "error"), [("colour", UnknownField), ((), InvalidArgument), (("state",) * 5, InvalidArgument)]
+)
+def test_an_impossible_index_is_refused_at_once(memory, index, error):
+    with pytest.raises(error):
+        memory.collection(Order, indexes=[index])
+    assert memory.collection(Order).put(Order("a")) and memory.catalog() == {}
+
+
+def test_declarations_open_no_files(tmp_path):
+    with pynori.open(tmp_path) as db:
+        counts = []
+        for number in range(12):
+            db.collection(f"Upload{number}", unique=["a"], indexes=["b"]).put({"a": 1, "b": 1})
+            wait_until(lambda number=number: built_count(db) == number + 1)
+            counts.append(len(os.listdir("/dev/fd")))
+        assert counts[-1] < counts[1] + 4
+
+
+def test_rules_hold_in_the_folder_of_a_stopped_server_and_in_what_is_made_of_it(tmp_path):
+    server = RestartableServer(tmp_path / "data").start()
+    try:
+        with pynori.open(f"{server.url}/Shop") as db:
+            users = db.collection("Users", unique=["email"], indexes=["age"])
+            users.set_schema({"required": ["email"]})
+            users.put({"email": "ada"})
+            declared = db.catalog()
+        command("export", "--database", "Shop", "--output", tmp_path / "shop.ravendbdump", "--url", server.url)
+        command("copy", f"{server.url}/Shop", tmp_path / "copied")
+    finally:
+        server.kill()
+    command("import", tmp_path / "shop.ravendbdump", "--folder", tmp_path / "imported", "--create")
+    for folder in ("data/Databases/Shop", "copied", "imported"):
+        with pynori.open(tmp_path / folder, create=False) as db:
+            assert db.catalog() == declared
+            with pytest.raises(DuplicateValue):
+                db.collection("Users").put({"email": "ada"})
+            with pytest.raises(SchemaViolation):
+                db.collection("Users").put({})
