@@ -166,6 +166,7 @@ def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
     A database that names no consistency becomes strong before it gets its second copy.
     """
     with server_at(url) as client:
+        keep_to(client, name)
         answer = client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=mentor))
         status = client.get_json(with_query(consistency.PATH, name=name))
     if promotables := names_of(answer["Topology"]["Promotables"]):

@@ -14,7 +14,7 @@ from pynori.cli import columns, consistency, exit_codes
 from pynori.cli.backup_places import state_of
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, keep_to, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.letters import to_lower
@@ -214,6 +214,7 @@ def _reshard(
         if dry_run:
             _show_plan(client.get_json(f"/admin/resharding/{action}/preview?{query}"))
             return
+        keep_to(client, name)
         started = client.call("POST", f"/admin/resharding/{action}?{query}&bytesPerSecond={_bytes(rate)}")
         if no_wait:
             say(f"the resharding has begun. To follow it, run: {format_command('database shard status', name)}")
