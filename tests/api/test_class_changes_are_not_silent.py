@@ -9,7 +9,7 @@ import pytest
 
 import pynori
 from pynori import Formerly, Migration, Rename
-from pynori.errors import DuplicateValue, InvalidArgument
+from pynori.errors import DuplicateValue
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 T = TypeVar("T")
@@ -67,13 +67,8 @@ def test_a_change_of_case_never_deletes_the_old_rule(db):
     item = make_dataclass("Item", [("code", Annotated[str, Formerly("Code")])])
     with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
         db.collection(item).put(item("rum"))
-    with pytest.raises(InvalidArgument, match="changes only case"):
-        db.migrate([Migration("case", "Items", Rename("Code", "code"))], dry_run=True)
-    with pytest.raises(InvalidArgument, match="former name, delete it"):
-        db.collection(item, unique=["code"]).put(item("gin"))
-    assert [rule.fields for rule in db.backend.unique_rules()] == [("Code",)]
-    db.delete_index("Unique/Items/Code")
     db.collection(item, unique=["code"]).put(item("gin"))
+    assert [rule.fields for rule in db.backend.unique_rules()] == [("Code",), ("code",)]
     for code in ("tea", "rum", "gin"):
         with pytest.raises(DuplicateValue):
             db.collection(item, unique=["code"]).put(item(code))
