@@ -53,8 +53,8 @@ class Postgres:
         server.prepare([server.command[0].with_name("pg_resetwal"), "--wal-segsize=16", server.folder / "data"])
         server.start()
         self.server_pid = server.process.pid
-        self._url = server.new_database().url
-        self._admin = stack.enter_context(psycopg.connect(self._url, autocommit=True)).cursor()
+        self.url = server.new_database().url
+        self._admin = stack.enter_context(psycopg.connect(self.url, autocommit=True)).cursor()
         execute = self._admin.execute
         self.version = f"PostgreSQL {execute('show server_version').fetchone()[0]}, psycopg {psycopg.__version__}"
         pgvector = execute("select default_version from pg_available_extensions where name = 'vector'").fetchone()
@@ -84,7 +84,7 @@ class Postgres:
         cursor_class = psycopg.AsyncRawCursor if style.is_async else psycopg.RawCursor
         clients: list[Client] = []
         for _ in range(caller_count):
-            connection = await style.result(driver.connect(self._url, autocommit=True, prepare_threshold=0))
+            connection = await style.result(driver.connect(self.url, autocommit=True, prepare_threshold=0))
             (stack.push_async_callback if style.is_async else stack.callback)(connection.close)
             connection.adapters.register_loader("jsonb", TextLoader)
             connection.adapters.register_dumper(numpy.ndarray, VectorDumper)
