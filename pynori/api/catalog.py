@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pynori import limits
@@ -67,13 +66,28 @@ def declare(database: Connected, declaration: Declaration) -> None:
     A rule is put in force first, so that no duplicate can arise between its check and its first use.
     """
     backend = database.backend
+    is_own = False  # This call has added the rule, so it may take it back.
     for _ in range(limits.UPDATE_TRIES_MAX):  # Another program's failed check may remove the rule meanwhile.
         entry = backend.catalog(declaration.collection).entry(declaration.collection)
-        if not entry.has(declaration):
-            backend.change_catalog(change_adding(declaration))
-        elif (rule := _unchecked_form(entry, declaration)) is None or not _check(database, rule):
+        if entry.has(declaration):
+            if (rule := _unchecked_form(entry, declaration)) is None or not _check(database, rule, is_own):
+                return
+        elif isinstance(declaration, DeclaredIndex):
+            _try_change(backend, change_adding(declaration))  # Otherwise the index is built when a query recurs.
             return
+        else:
+            is_own = entry.stored_form(declaration) is None
+            backend.change_catalog(change_adding(declaration))
     raise OperationFailed(f"'{declaration.name}' cannot be declared, because other programs keep changing it")
+
+
+def _try_change(backend: Backend, change: CatalogChange) -> bool:
+    """Make a change on which no result depends. Return False if the program may not, or the folder is a server's."""
+    try:
+        backend.change_catalog(change)
+    except Forbidden, OperationFailed, ReadOnly:
+        return False
+    return True
 
 
 def _unchecked_form(entry: CatalogEntry, declaration: Declaration) -> UniqueRule | None:
@@ -81,17 +95,12 @@ def _unchecked_form(entry: CatalogEntry, declaration: Declaration) -> UniqueRule
     return stored if stored is not None and stored.name in entry.unchecked else None
 
 
-def _check(database: Connected, rule: UniqueRule) -> bool:
+def _check(database: Connected, rule: UniqueRule, is_own: bool) -> bool:
     """Check the documents from before a rule, and return whether this program could record that they have passed."""
-    groups = duplicates_under(Documents(database, rule.collection, DICTS), [rule])
-    names = (rule.name,)
-    outcome = CatalogChange(rule.collection, failed=names) if groups else CatalogChange(rule.collection, passed=names)
-    is_recorded = False
-    with suppress(Forbidden, ReadOnly):  # The rule is that of a program which has ended before its check.
-        database.backend.change_catalog(outcome)
-        is_recorded = True
-    if not groups:
-        return is_recorded
+    if not (groups := duplicates_under(Documents(database, rule.collection, DICTS), [rule])):
+        return _try_change(database.backend, CatalogChange(rule.collection, passed=(rule.name,)))
+    if is_own:
+        database.backend.change_catalog(CatalogChange(rule.collection, failed=(rule.name,)))
     first, second, *_ = groups[0].ids
     error = DuplicateValue(
         f"{', '.join(rule.fields)} cannot be declared unique, because the documents '{first}' and '{second}' have the "

@@ -156,6 +156,8 @@ class Connected(Locked):
         self._reviews: dict[tuple[str, RulesReview], bool] = {}  # With its folded collection: whether it has run.
         self._has_declared = True  # Neither a declaration nor a review is pending.
         self._failed_rules: frozenset[Declaration] = frozenset()  # Only their own collections try them again.
+        # Why stored documents break a pending rule. Its check is too costly to repeat at every write.
+        self._broken_rules: dict[Declaration, str] = {}
         self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
@@ -414,6 +416,7 @@ class Connected(Locked):
                     collection = folded(declaration.collection)
                     self._reviews.update({key: False for key in self._reviews if key[0] == collection})
                 self.declarations[declaration] = False
+                self._broken_rules.pop(declaration, None)
             self._update_has_declared()
 
     def forget_declarations(self, declarations: Sequence[Declaration]) -> None:
@@ -456,22 +459,32 @@ class Connected(Locked):
         """Whether all declarations are stored, and all reviews have run."""
         return self._has_declared
 
-    def declare(self, *collections: str) -> None:
-        """Store the declarations that are not stored yet. Raise only the error of one for these collections."""
+    def declare(self, *collections: str, is_opening: bool = False) -> None:
+        """Store the declarations that are not stored yet. Raise only the error of one for these collections.
+
+        A rule that stored documents break raises DuplicateValue only if `is_opening`. From a write, that error would
+        say that its own value is taken.
+        """
         if self._has_declared:
             return
         for rule in self.pending_declarations():
             is_needed = folded(rule.collection) in map(folded, collections)
             if rule in self._failed_rules and not is_needed:
                 continue
+            if (reason := self._broken_rules.get(rule)) is not None and is_needed:
+                raise InvalidArgument(reason)
             try:
                 self._store_declaration(self, rule)
-            except PynoriError:
+            except PynoriError as error:
                 with self._lock:
                     self._failed_rules |= {rule}
-                if is_needed:
-                    raise
-                continue
+                    if isinstance(error, DuplicateValue):
+                        self._broken_rules[rule] = f"{error.message} Then open the collection again."
+                if not is_needed:
+                    continue
+                if isinstance(error, DuplicateValue) and not is_opening:
+                    raise InvalidArgument(self._broken_rules.get(rule, error.message)) from error
+                raise
             with self._lock:
                 self.declarations[rule] = True
                 self._failed_rules -= {rule}

@@ -151,7 +151,7 @@ class Database(Closing):
         self.connected.bindings.note(made.model.collection, made.name)
         if unique or indexes:
             try:
-                self.connected.declare(made.name)
+                self.connected.declare(made.name, is_opening=True)
             except DuplicateValue:
                 self.connected.forget_declarations(made._declared_rules)
                 raise

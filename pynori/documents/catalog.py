@@ -71,7 +71,7 @@ class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=
     """A change of the entry of one collection, and the body of `POST /admin/catalog`. Repeating it has no effect."""
 
     collection: str
-    rules: tuple[UniqueRule, ...] = ()  # to add. A new one is in force at once, and is unchecked.
+    rules: tuple[UniqueRule, ...] = ()  # to add. A new or widened one is in force at once, and is unchecked.
     indexes: tuple[DeclaredIndex, ...] = ()  # to add, each in place of any with its name
     passed: tuple[str, ...] = ()  # the names of rules under which no duplicates were found
     failed: tuple[str, ...] = ()  # the names of rules to remove, unless they have passed
@@ -125,7 +125,10 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         """A stored rule may learn that a field holds timestamps, and never forgets it, so programs undo nothing."""
         if (stored := self.stored_form(rule)) is not None:
             widened = replace(stored, time_paths=stored.time_paths | rule.time_paths)
-            return replace(self, rules=tuple(widened if other is stored else other for other in self.rules))
+            if widened == stored:
+                return self
+            rules = tuple(widened if other is stored else other for other in self.rules)
+            return replace(self, rules=rules, unchecked=tuple(dict.fromkeys((*self.unchecked, stored.name))))
         if any(other.name == rule.name for other in self.rules):
             raise InvalidArgument(f"a unique rule on other fields already has the name '{rule.name}'")
         return replace(self, rules=(*self.rules, rule), unchecked=(*self.unchecked, rule.name))
@@ -193,8 +196,10 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         return catalog
 
     def merged(self, other: Catalog) -> Catalog:
-        """Return the catalog with the declarations of another database, whose rules have not seen these documents."""
-        return self.with_all([*other.rules, *other.indexes], are_checked=False)
+        """Return the catalog with the declarations of another database. A rule that has passed there stays so."""
+        unchecked = [rule for rule in other.rules if rule.name in other.entry(rule.collection).unchecked]
+        passed = [rule for rule in other.rules if rule not in unchecked]
+        return self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
 
     def validate(self) -> None:
         """Raise InvalidArgument or LimitExceeded unless changes could have led to this catalog."""

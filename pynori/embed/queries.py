@@ -47,6 +47,7 @@ from pynori.queries.threads import timed
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.runtime.time.clock import Clock
+from pynori.upgrade.parts import refuse_rules_as_indexes
 
 T = TypeVar("T")
 Read = Callable[[PlannedQuery], tuple[bytes, int]]
@@ -217,6 +218,7 @@ class EmbeddedQueries(Part):
         return self._on_loop(read)
 
     def put(self, definitions: list[dict[str, Any]]) -> None:
+        refuse_rules_as_indexes(definitions)
         self._on_loop(lambda: self.indexes.put(*definitions))
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:

@@ -13,10 +13,11 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.documents import catalog
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.database import Database
 from pynori.errors import Corrupt, PynoriError, StorageFailed
 from pynori.parts import schemas
+from pynori.parts.catalog import DatabaseCatalog
 from pynori.parts.part import Part, Record
 from pynori.runtime.files import filesystem
 from pynori.runtime.files.bound_folder import real_path
@@ -26,7 +27,6 @@ from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
 FORMAT: Final = 1
-_FIELDS: Final = (catalog.FIELD, schemas.FIELD)
 
 
 class _Content(msgspec.Struct, rename="pascal"):
@@ -63,15 +63,22 @@ def _save(directory: Path, fields: dict[str, Any], key: Key | None) -> None:
 class RulesFile(Part):
     """Writes the file of one instance, in a thread."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, catalog: DatabaseCatalog) -> None:
+        """`catalog` must follow each record before this part does."""
         self._database = database
+        self._catalog = catalog
+        self._sources: tuple[object, object] | None = None  # from which `_wanted` was made
         self._wanted: dict[str, Any] = {}
         self._saved: dict[str, Any] | None = None  # None: the file has not been compared yet
         self._failure = ""
         self._saving: asyncio.Task[None] | None = None
 
     def follow(self, record: Record) -> None:
-        self._wanted = {field: record[field] for field in _FIELDS if isinstance(record.get(field), dict)}
+        current, stored_schemas = self._catalog.current, record.get(schemas.FIELD)
+        if (current, stored_schemas) != self._sources:
+            self._sources = current, stored_schemas
+            fields = {CATALOG: current.to_json() if current.collections else None, schemas.FIELD: stored_schemas}
+            self._wanted = {field: value for field, value in fields.items() if isinstance(value, dict)}
         self._start()
 
     def _start(self) -> None:

@@ -6,7 +6,7 @@ Such indexes turn up in the cluster's state, in folders, in backups and in dumps
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.documents.catalog import FIELD, Catalog
 from pynori.documents.csharp_paths import IDENTIFIER, csharp_access
 from pynori.documents.unique_rules import UNIQUE_PREFIX, Path, UniqueRule
+from pynori.errors import InvalidArgument
 
 type Indexes = Mapping[str, Mapping[str, Any]]  # definitions by their names
 
@@ -25,6 +26,12 @@ def rules_in_indexes(indexes: Indexes) -> dict[str, UniqueRule]:
     """Return the rules that some indexes declare, by the names of those. Each has exactly the name and map of one."""
     rules = {name: _rule_of(index) for name, index in indexes.items() if name.startswith(UNIQUE_PREFIX)}
     return {name: rule for name, rule in rules.items() if rule is not None}
+
+
+def refuse_rules_as_indexes(definitions: Iterable[Mapping[str, Any]]) -> None:
+    """Raise InvalidArgument for a new index of that form, which would later be taken for a rule that was checked."""
+    for name in rules_in_indexes({str(definition.get("Name")): definition for definition in definitions}):
+        raise InvalidArgument(f"an index no longer declares a rule, got '{name}'. Pass unique= to db.collection().")
 
 
 def with_rules_of_indexes(record: Mapping[str, Any], indexes: Indexes) -> dict[str, Any]:
@@ -58,7 +65,7 @@ def index_of_rule(rule: UniqueRule) -> dict[str, Any]:
 def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     try:
         (collection,), *paths = map(_path_in, re.findall(rf"(?:{_STEP})+", "".join(index["Maps"])))
-    except msgspec.DecodeError, ValueError:
+    except msgspec.DecodeError, KeyError, TypeError, ValueError:
         return None
     if not paths or not 0 < len(collection.encode()) <= limits.ID_SIZE_BYTES_MAX:
         return None

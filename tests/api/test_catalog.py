@@ -11,6 +11,7 @@ import pynori
 from pynori import limits
 from pynori.documents import value_indexes as value_index_module
 from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation, UnknownField
+from tests.api.rules import with_forced_rules
 from tests.api.value_worlds import RUNS_UNTIL_INDEXED, built_count, check, value_indexes
 from tests.servers import RestartableServer
 from tests.waiting import wait_until
@@ -90,3 +91,13 @@ def test_rules_hold_in_the_folder_of_a_stopped_server_and_in_what_is_made_of_it(
                 db.collection("Users").put({"email": "ada"})
             with pytest.raises(SchemaViolation):
                 db.collection("Users").put({})
+
+
+def test_an_imported_rule_keeps_the_duplicates_that_it_had(tmp_path):
+    with pynori.open(tmp_path / "old") as db:
+        db.collection("Users").put_many([{"email": "ada"}] * 2)
+        with_forced_rules(db, "Users", unique=["email"])
+    command("export", "--folder", tmp_path / "old", "--output", tmp_path / "old.ravendbdump")
+    command("import", tmp_path / "old.ravendbdump", "--folder", tmp_path / "new", "--create")
+    with pynori.open(tmp_path / "new") as db:
+        assert len(db.collection("Users", unique=["email"]).duplicates()) == 1

@@ -260,12 +260,12 @@ def test_a_failed_declaration_stops_only_the_writes_of_its_collection(db):
         lambda: items.upsert({"sku": 1}, on="sku"),
         lambda: db.update("items/1", sku=2),
     ):
-        with pytest.raises(DuplicateValue, match="cannot be declared"):
+        with pytest.raises(InvalidArgument, match="cannot be declared"):
             write()
     assert items.duplicates() == [("Unique/Items/sku", ["items/1", "items/2"])]
     db.delete("items/2")
     with pytest.raises(DuplicateValue, match="must be unique"):
-        items.put({"sku": 1})
+        db.collection("Items", unique=["sku"]).put({"sku": 1})
 
 
 def test_health_reports_a_rule_until_it_is_built_or_deleted(tmp_path, monkeypatch):

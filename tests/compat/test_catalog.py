@@ -10,7 +10,7 @@ import pynori
 from pynori.client.http import HttpClient
 from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.definitions import save_definitions
-from pynori.errors import DuplicateValue, SchemaViolation
+from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation
 from pynori.testing.server import LocalServer
 from pynori.upgrade.parts import index_of_rule
 from tests.waiting import wait_until
@@ -56,4 +56,6 @@ def test_the_index_in_a_record_becomes_a_rule():
             wait_until(lambda: db.indexes() == {})
             assert db.catalog() == DECLARED
             db.delete_index(RULE.name)
+            with pytest.raises(InvalidArgument, match="no longer declares"):
+                db.backend.put_indexes([index_of_rule(RULE)])
             assert len(db.collection("Users").put_many([{"email": "ada"}] * 2)) == 2

@@ -21,6 +21,7 @@ from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
 from pynori.queries.facts import etag_number
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
+from pynori.upgrade.parts import refuse_rules_as_indexes
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}
@@ -44,6 +45,7 @@ async def deploy(request: Request, *, scripts_only: bool) -> Response:
     if not isinstance(definitions, list) or not all(isinstance(definition, dict) for definition in definitions):
         raise InvalidArgument("the body must contain 'Indexes', a list of definitions")
     request.note(indexes=[definition.get("Name") for definition in definitions])
+    refuse_rules_as_indexes(definitions)
     raft_index = await request.open_database().indexes.put(*definitions, scripts_only=scripts_only)
     return json_response(
         {"Results": [{"Index": definition["Name"], "RaftCommandIndex": raft_index} for definition in definitions]},

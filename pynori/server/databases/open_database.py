@@ -114,7 +114,7 @@ class OpenDatabase:
         self.tasks = parts.tasks
         self.revisions = parts.revisions
         self.catalog = parts.catalog
-        self.rules_file = parts.add(RulesFile(database))
+        self.rules_file = parts.add(RulesFile(database, self.catalog))
         parts.add(OldRules(self.name, state))
         parts.add(self.mode)
         self.unique = parts.add(DatabaseUniqueRules(database, record, state))

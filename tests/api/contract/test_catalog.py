@@ -36,4 +36,5 @@ def test_a_rule_whose_program_ended_before_its_check_is_checked_by_the_next(db: 
     db.backend.change_catalog(change_adding(UniqueRule("Items", (("sku",),))))
     with pytest.raises(errors.DuplicateValue, match="cannot be declared"):
         connect().collection("Items", unique=["sku"])
-    assert db.catalog() == {}
+    with pytest.raises(errors.DuplicateValue, match="must be unique"):
+        db.collection("Items").put({"sku": 1})
