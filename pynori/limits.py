@@ -833,13 +833,11 @@ MIGRATION_LEASE_MS: Final = 10_000  # without progress, after which a waiting ca
 # How long an update waits for other threads that update the document, before it tries anyway.
 UPDATE_TURN_WAIT_MS: Final = 5_000
 TRANSACTION_PAUSE_MS_MAX: Final = 50  # before a transaction runs again after a conflict
-UNIQUE_KEYS_STEP: Final = 64  # reservations of unique values that one URL names
 # New ids that a batch or session checks at a time, since it cannot skip a taken one later.
 NEW_IDS_CHECKED: Final = 64
 DECIMAL_SUM_DIGITS: Final = 1_000  # the sum of stored decimals is exact within so many
 ATTACHMENT_READ_SIZE_BYTES: Final = MIB  # that a Python program fetches at a time
 SERIES_ARRAY_ENTRIES: Final = 65_536  # that a Python program writes or fetches at a time
-UNIQUE_LEASE_TIMEOUTS: Final = 3  # a reservation outlasts the check and the write of its client
 EMBEDDING_PROBE_SIMILARITY: Final = 0.99  # below it, two vectors of one text are those of different models
 SCAN_DOCUMENTS_STEP: Final = 256  # that a scan fetches at a time from another thread or process
 INLINE_REQUESTS_MAX: Final = 8  # of one read of an embedded database on an event loop; a thread takes more

@@ -79,7 +79,7 @@ class Page(ThreadingTCPServer):
         if route == "/collections/stats":
             return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}
         if route == "/unique":
-            return {"Rules": backend.unique_rules(), "NeedsReservations": False}
+            return {"Rules": backend.unique_rules()}
         if route == "/queries":
             asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
             return msgspec.Raw(backend.ask_json(msgspec.json.encode(asked)))

@@ -1,7 +1,6 @@
-"""Compares the unique values of documents outside the writer, for reservations, upserts and lists of duplicates.
+"""Compares the unique values of documents outside the writer, for upserts and lists of duplicates.
 
-Values are equal here exactly if they are in `ext/pynori_core/writer/unique_values.pyx`, which a test checks. The key of
-a reservation is a hash of a `Value`, and reservations are stored, so its form must never change.
+Values are equal here exactly if they are in `ext/pynori_core/writer/unique_values.pyx`, which a test checks.
 """
 
 from __future__ import annotations

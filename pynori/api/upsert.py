@@ -11,23 +11,30 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import MAXYEAR, MINYEAR
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
-from pynori.api import queries
-from pynori.api.backend import Command, Query, Transaction
+from pynori.api.backend import Command, Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.keys import Key, bare_id_of, is_same_id
-from pynori.api.names import is_possible_id
+from pynori.api.names import folded, is_possible_id
 from pynori.api.query_guards import QueryGuards
+from pynori.api.querying.conditions import AllOf
+from pynori.api.querying.edit_plans import ticks_of
+from pynori.api.querying.finding import find_clause
+from pynori.api.querying.lookups import Lookup
+from pynori.api.querying.matching import Matching
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.api.results import read_answer
 from pynori.api.unique_values import are_alike, texts_of, value_of
+from pynori.api.values import moment_of
 from pynori.api.write_order import stop_if_cancelled
-from pynori.documents.unique_rules import UniqueRule, UpsertRequest
+from pynori.documents.edits import Tree
+from pynori.documents.finds import ALL_MATCHES, TESTS_MAX, ColumnReading, FindPlan, ListRule, with_page
+from pynori.documents.unique_rules import Path, UniqueRule, UpsertRequest
 from pynori.errors import (
     AlreadyExists,
     CollectionMismatch,
@@ -37,6 +44,9 @@ from pynori.errors import (
     DuplicateValue,
     KeyCollision,
 )
+
+_ANY_VALUE: Final = ListRule.LISTS_AND_SCALARS
+_OPERAND_LENGTH_MAX: Final = 512  # A plan has a limited size, so a longer string is found by its beginning.
 
 
 def upsert_in_database(
@@ -111,7 +121,7 @@ class Upsert:
         # The put itself refuses a document of another collection.
         if not documents.is_in_collection(stored) or self._has_value(stored):
             return self._replace(id, {id: stored.change_vector}, {})
-        # This names an owner that has the value by default, which the rule's index would not find.
+        # This names an owner that has the value by default, which a find of the stored values would miss.
         command = Command(id, documents.body_for(self._value, dict(self._members), id))
         self._database.check_defaults(
             Transaction([command]), QueryGuards(self._database.backend, self._database.options)
@@ -171,12 +181,13 @@ class Upsert:
         return self._replace(id, version, owner_members)
 
     def _find_owner(self) -> Stored | None:
-        """Return the owner by the index of the rule. Raises DuplicateValue if there are several."""
+        """Return the owner. Raises DuplicateValue if there are several."""
         if value_of(self._rule, self._members) is None:
             return None
-        query = self._rule.owners_query([list(map(msgspec.Raw, texts_of(self._rule, self._members)))])
-        body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
-        candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)
+        tests = list(map(partial(_test_for, self._rule), self._rule.paths, texts_of(self._rule, self._members)))
+        plan = with_page(msgspec.json.encode(FindPlan([tests[:TESTS_MAX]], takes_archived=True)), ALL_MATCHES)
+        matching = Matching(self._documents, AllOf([]), self._database.options, is_for_write=True)
+        candidates = map(ReceivedDocument.of, matching.ask(Lookup(find_clause(plan))).results)
         owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
         live = [stored for stored in owners if self._documents.holds(stored, is_for_write=True)]
         if len(live) > 1:
@@ -205,3 +216,18 @@ class Upsert:
             own_members = members_of(body_of(self._members, self._documents.name))
             model.note_fixed_id(self._value, members, own_members)  # the next attempt begins with its own id
             raise
+
+
+def _test_for(rule: UniqueRule, path: Path, text: bytes) -> Tree:
+    """Return the test of a find that passes at least the documents with this JSON in a field of a rule."""
+    value = msgspec.json.decode(text) if text.startswith(b'"') else msgspec.Raw(text)
+    moment = moment_of(value) if rule.compares_times(path) else None
+    if moment is not None and MINYEAR < moment.year < MAXYEAR:
+        ticks = ticks_of(moment)
+        return (path, ColumnReading.TIME, False, False, None), "range", (ticks, ticks, True, True), _ANY_VALUE
+    column = path, ColumnReading.FOLDED if rule.ignores_case else ColumnReading.JSON, False, False, None
+    if isinstance(value, str) and rule.ignores_case:
+        value = folded(value)
+    if isinstance(value, str) and len(value) > _OPERAND_LENGTH_MAX:
+        return column, "starts", [value[:_OPERAND_LENGTH_MAX]], _ANY_VALUE
+    return column, "in", [value], _ANY_VALUE

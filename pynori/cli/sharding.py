@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -16,7 +15,7 @@ from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
+from pynori.client.http import HttpClient, with_query
 from pynori.letters import to_lower
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.reporting.sizes import format_size
@@ -88,14 +87,9 @@ def status(url: str, name: str, as_json: bool) -> None:
 @click.argument("name")
 @click.argument("count", type=COUNT)
 @click.option("--replication-factor", type=click.IntRange(1), help="The number of nodes that hold each new shard.")
-@click.option("--allow-duplicates", is_flag=True, help="Accept that unique fields then bind only pynori.open.")
 @resharding_options
-def divide(
-    url: str, name: str, count: int, replication_factor: int | None, allow_duplicates: bool, **options: Any
-) -> None:
+def divide(url: str, name: str, count: int, replication_factor: int | None, **options: Any) -> None:
     """Divide database NAME evenly among COUNT new shards. An unsharded database becomes a sharded one."""
-    if not allow_duplicates:
-        _refuse_unique_rules(url, name)
     _reshard(url, name, "divide", {"shards": count, "replicationFactor": replication_factor}, **options)
 
 
@@ -180,20 +174,6 @@ def _status(client: HttpClient, name: str) -> dict[str, Any]:
 
 def _bytes(megabytes: float) -> int:
     return max(1, round(megabytes * limits.MIB)) if megabytes else 0
-
-
-def _refuse_unique_rules(url: str, name: str) -> None:
-    """End the program if shards would weaken a unique rule. The resharding reports any other error."""
-    with server_at(url) as client, suppress(RequestFailed):
-        if client.get_json(with_query("/databases", name=name)).get("IsSharded"):
-            return
-        rules = client.get_json(database_path(name, "/unique"))["Rules"]
-        if collections := ", ".join(sorted({rule["Collection"] for rule in rules})):
-            end(
-                exit_codes.FAILED,
-                f"on shards, the unique fields of {collections} are checked only for writes of pynori.open, so "
-                "imports and other clients can store duplicates. To accept that, add --allow-duplicates.",
-            )
 
 
 def _reshard(

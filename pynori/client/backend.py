@@ -38,7 +38,7 @@ from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
 from pynori.client.sharding import first_context_id
 from pynori.client.staging import Stager, encode_puts
-from pynori.client.unique_writes import Duties, UniqueWrites
+from pynori.client.unique_writes import UniqueWrites
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
@@ -304,7 +304,29 @@ class ServerBackend(Backend):
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         self.router.check_open()
-        return self._unique.write(transaction, partial(self._write, transaction))
+        commands, checks = transaction.commands, transaction.checks
+        guards = transaction.guards
+        if guards is not None and "$" in self.name:
+            guards = msgspec.structs.replace(guards, is_of_one_shard=True)
+        try:
+            if not (commands or checks or guards):
+                return []
+            if type(transaction) is BulkTransaction:
+                body = transaction.staged or encode_puts(transaction)
+                results = writes.write(self.router, self.name, commands, checks, bulk=body)
+            else:
+                results = writes.write(self.router, self.name, commands, checks, guards)
+        except NotSupportedInSharding as error:
+            if guards is None:
+                raise
+            raise ConcurrencyError(error.message) from error  # The next attempt reads from the new shards.
+        except ConcurrencyError as error:
+            if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
+                self._ids.forget(error.document_id)
+            raise
+        finally:
+            self._cache.note_change()
+        return results[len(results) - len(transaction.commands) :]
 
     def stage(self, transaction: BulkTransaction) -> None:
         transaction.staged = self._stager.stage(transaction)
@@ -346,31 +368,6 @@ class ServerBackend(Backend):
     def declare_rule(self, rule: UniqueRule) -> None:
         self._unique.declare(rule)
 
-    def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
-        commands, checks = transaction.commands, transaction.checks
-        guards = transaction.guards
-        if guards is not None and "$" in self.name:
-            guards = msgspec.structs.replace(guards, is_of_one_shard=True)
-        try:
-            if not (commands or checks or guards):
-                return []
-            if type(transaction) is BulkTransaction:
-                body = transaction.staged or encode_puts(transaction)
-                results = writes.write(self.router, self.name, commands, checks, marks, bulk=body)
-            else:
-                results = writes.write(self.router, self.name, commands, checks, marks, guards)
-        except NotSupportedInSharding as error:
-            if guards is None:
-                raise
-            raise ConcurrencyError(error.message) from error  # The next attempt reads from the new shards.
-        except ConcurrencyError as error:
-            if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
-                self._ids.forget(error.document_id)
-            raise
-        finally:
-            self._cache.note_change()
-        return results[len(results) - len(transaction.commands) :]
-
     def take_precedence(self, request: PrecedenceRequest) -> str:
         path = database_path(self.name, "/bulk_docs/precedence")
         try:
@@ -388,8 +385,7 @@ class ServerBackend(Backend):
     ) -> Stored | None:
         """Add amounts to fields of a document with a patch script, which the server runs atomically.
 
-        The base class's method takes over for reserved unique fields, and for values that a script cannot add
-        exactly (9e15 is just below 2**53).
+        The base class's method takes over for values that a script cannot add exactly (9e15 is just below 2**53).
         """
         values: dict[str, Any] = {"id": id, "collection": folded(collection), "write": writes.new_write_id()}
         script = ["if (id(this) !== $id || this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
@@ -407,14 +403,7 @@ class ServerBackend(Backend):
             "Patch": {"Script": "\n".join(script), "Values": values},
             "ReturnDocument": True,
         }
-
-        def attempt(duties: Duties) -> dict[str, Any]:
-            rules, marks = duties
-            unique = {path[0] for rule in rules if folded(rule.collection) == folded(collection) for path in rule.paths}
-            changes_no_unique_field = unique.isdisjoint(name for name, _, _ in amounts)
-            return self.operations.write(patch, marks) if changes_no_unique_field else {"PatchStatus": "Skipped"}
-
-        patch_result = self._unique.with_duties(attempt)
+        patch_result = self.operations.write(patch)
         if patch_result["PatchStatus"] == "Patched":
             return ReceivedDocument.of(msgspec.json.encode(patch_result["ModifiedDocument"]))
         if patch_result["PatchStatus"] == "DocumentDoesNotExist":
@@ -440,7 +429,6 @@ class ServerBackend(Backend):
 
     def delete_index(self, name: str) -> None:
         self._change("DELETE", "/indexes", name=name)
-        self._unique.forget_rules()
         self._cache.note_change()
 
     # ---- what only an embedded database offers

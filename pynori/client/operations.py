@@ -74,11 +74,11 @@ class ServerOperations:
             if method != "GET":
                 self._changed()
 
-    def write(self, command: dict[str, Any], unique: str = "") -> dict[str, Any]:
-        """Send one command as a batch, exactly once, and return its result. `unique` is as for `writes.write`."""
+    def write(self, command: dict[str, Any]) -> dict[str, Any]:
+        """Send one command as a batch, exactly once, and return its result."""
         self._router.check_open()
         try:
-            (result,) = writes.write(self._router, self._name, [command], None, unique)
+            (result,) = writes.write(self._router, self._name, [command])
         finally:
             self._changed()
         assert isinstance(result, writes.OtherResult)

@@ -1,65 +1,38 @@
-"""Decides whether the writes of a client can leave unique rules to the database's writer, or have to reserve values.
-
-The client first assumes that they can. Each write says in its *marks* what it has assumed, and a node refuses it if
-that is not enough. The client then reads the rules again. A database without rules, or without shards, thus needs no
-further request.
-"""
+"""Reads and declares the unique rules of a database on a server, which enforces them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, TypeVar
+from typing import Final
 
 import msgspec
 
 from pynori import limits
 from pynori.api import unique
-from pynori.api.backend import Backend, Transaction
-from pynori.api.records import ReceivedResult
+from pynori.api.backend import Backend
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer
 from pynori.client.router import Router
 from pynori.documents.unique_rules import UniqueRule, UniqueState
-from pynori.documents.wire import WRITER_MARK
-from pynori.errors import IndexDoesNotExist, PreconditionFailed, RouteNotFound
+from pynori.errors import RouteNotFound
 from pynori.runtime.scheduling import threads
 
-T = TypeVar("T")
 _WAITS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000)  # between attempts, while a node opens the index of a rule
 
 
-class Duties(NamedTuple):
-    """The rules under which the client reserves values, and the marks that say so."""
-
-    rules: Sequence[UniqueRule] = ()
-    marks: str = WRITER_MARK
-
-
 class UniqueWrites:
-    """What one client knows of the unique rules of its database. Any thread may use it."""
+    """The unique rules of a client's database. Any thread may use it."""
 
     def __init__(self, router: Router, backend: Backend) -> None:
         self._router = router
         self._database = backend.name
         self._backend = backend
-        self._duties = Duties()
 
     def read_rules(self) -> list[UniqueRule]:
-        state = self._read_state()
-        marks = "-".join([WRITER_MARK, *state.marks])
-        self._duties = Duties(state.rules, marks) if state.needs_reservations else Duties()
-        return state.rules
-
-    def forget_rules(self) -> None:
-        """Begin again as a new client does, since a rule may be gone."""
-        self._duties = Duties()
-
-    def _read_state(self) -> UniqueState:
         reply, _ = self._router.send(Call("GET", database_path(self._database, "/unique")))
         if reply.status != 200:
             raise RouteNotFound("unique rules need GET /databases/{db}/unique, which a proxy does not pass")
-        return msgspec.json.decode(reply.body, type=UniqueState)
+        return msgspec.json.decode(reply.body, type=UniqueState).rules
 
     def read_suspects(self, rule_name: str) -> list[str] | None:
         """Implement `Backend.suspected_duplicates`."""
@@ -67,31 +40,6 @@ class UniqueWrites:
         reply, _ = self._router.send(call)
         ids: list[str] | None = reply.json()["Ids"] if reply.status == 200 else None
         return ids
-
-    def with_duties(self, attempt: Callable[[Duties], T]) -> T:
-        """Call `attempt`, and again with new duties for as long as the node finds them outdated."""
-        for wait_ms in _WAITS_MS:
-            try:
-                return attempt(self._duties)
-            except PreconditionFailed, IndexDoesNotExist:
-                threads.sleep(wait_ms)
-            self.read_rules()
-        return attempt(self._duties)
-
-    def write(self, transaction: Transaction, send: Callable[[str], list[ReceivedResult]]) -> list[ReceivedResult]:
-        """Call `send` with the marks for a transaction, while its values are reserved if they need to be."""
-
-        def attempt(duties: Duties) -> list[ReceivedResult]:
-            if not duties.rules:
-                return send(duties.marks)
-            from pynori.client.reservations import write_reserved
-            from pynori.client.unique_checks import claims_of
-
-            if not (claims := claims_of(self._backend, duties.rules, transaction)):
-                return send(duties.marks)
-            return write_reserved(self._router, self._backend, transaction, claims, lambda: send(duties.marks))
-
-        return self.with_duties(attempt)
 
     def declare(self, rule: UniqueRule) -> None:
         """Create the index of a rule, and wait until all nodes that respond have it."""
@@ -104,4 +52,3 @@ class UniqueWrites:
                     threads.sleep(wait_ms)
                     if node.send(call, limits.NODE_CONNECT_MS).status != 404:
                         break
-        self.read_rules()

@@ -50,7 +50,6 @@ from pynori.documents.wire import (
     QUERY_KEY,
     STAGED_KEY,
     STORED,
-    UNIQUE_KEY,
     UNKNOWN,
     Counts,
     counts_of,
@@ -135,15 +134,13 @@ def write(
     database: str,
     given: Sequence[Command | dict[str, Any]],
     checks: dict[str, str] | None = None,
-    unique: str = "",
     guards: Guards | None = None,
     bulk: BulkBody | None = None,
 ) -> list[ReceivedResult]:
     """Write the commands as one transaction, exactly once, and return their results.
 
     `checks` maps the ids of documents that must be unchanged to their change vectors; a result for them may precede the
-    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY. `bulk` has
-    the commands and checks in encoded form, and allows results that have only an id.
+    others. `bulk` has the commands and checks in encoded form, and allows results that have only an id.
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
@@ -153,7 +150,7 @@ def write(
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
     commands: list[Any] = _make_recognizable(given, read_ids) if bulk is None else list(given)
     known_versions = router.known_versions()
-    send = partial(_send, router, database, checks, guards, unique)
+    send = partial(_send, router, database, checks, guards)
     # Reading cannot show whether a checked document was unchanged at the time of the write.
     can_be_read = guards is None and not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -380,12 +377,11 @@ def _send(
     database: str,
     checks: dict[str, str] | None,
     guards: Guards | None,
-    unique: str,
     bulk: BulkBody | None,
     commands: list[Command],
 ) -> list[ReceivedResult]:
     """Send the commands as one batch, and raise _Lost if its outcome is unknown."""
-    query_parts = [f"{UNIQUE_KEY}={unique}"] if unique else []
+    query_parts = []
     if bulk is None:
         shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
         body = msgspec.json.encode({"Commands": check_commands(checks, guards) + shapes})

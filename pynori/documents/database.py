@@ -40,10 +40,11 @@ from pynori_core.documents import (
     conflicted_ids,
     forget_texts,
     format_database_id,
+    key_of,
     outgoing,
 )
 from pynori_core.tools import Compaction, RowCounts, backup_records, count_rows, scrub
-from pynori_core.writer import Dispatcher, DocumentWriter
+from pynori_core.writer import CollectionFilter, Dispatcher, DocumentWriter
 
 from pynori import limits
 from pynori.documents.admission import WriteAdmission
@@ -157,6 +158,7 @@ class Database:
         self.scan_counts = ScanCounts(clock)
         self.value_indexes = ValueIndexes(self, options.read_only)
         self.unique_rules: tuple[UniqueRule, ...] = ()  # that the writer enforces
+        self._ruled_collections = CollectionFilter(())
         self._compression_rule: bytes | None = None  # that the writer follows; None until it is needed
         self._compression_commit: asyncio.Future[Any] | None = None  # stores that rule
         self.may_expire = True  # until the host says that expiration is disabled
@@ -614,13 +616,21 @@ class Database:
         self._writer.exempt_versions_before(ticks)
 
     @with_our_errors
-    def enforce_unique(self, rules: Sequence[UniqueRule], suspension: Suspension | None = None) -> None:
+    def enforce_unique(
+        self, rules: Sequence[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False
+    ) -> None:
         """Check all later batches against these rules. The next one waits until a new rule's documents are read.
 
-        With a `suspension`, they refuse every new value, because another instance may be taking it.
+        With a `suspension`, they refuse every new value, because another instance may be taking it. In a shard,
+        they refuse one that the batch has not claimed in all shards.
         """
-        self._writer.enforce_unique(encode_rules(rules, suspension))
+        self._writer.enforce_unique(encode_rules(rules, suspension, is_shard))
         self.unique_rules = tuple(rules)
+        self._ruled_collections = CollectionFilter({key_of(rule.collection) for rule in rules})
+
+    def has_ruled_put(self, batch: Batch) -> bool:
+        """Return whether a batch puts a document into a collection that has a unique rule."""
+        return bool(self.unique_rules) and self._ruled_collections.size_bytes(batch) > 0
 
     @with_our_errors
     def compress_by(self, rule: bytes) -> None:

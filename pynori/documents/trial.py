@@ -13,15 +13,15 @@ from pynori.documents.kinds import Kind
 from pynori.errors import InvalidArgument
 
 
-async def try_batch(database: Database, batch: Batch, released_lock: bytes = b"") -> bool:
+async def try_batch(database: Database, batch: Batch, released_lock: bytes = b"", claims: bytes = b"") -> bool:
     """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused.
 
     Return whether it would give a document a new unique value, or keep one that may expire meanwhile.
-    `released_lock` names the lock that the batch itself has in a strong shard.
+    `released_lock` names the lock that the batch itself has in a shard, and `claims` are as for `copy_batch`.
     """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
     if released_lock:
-        batch = copy_batch(batch, released_lock)
+        batch = copy_batch(batch, released_lock, claims)
     last_position = len(batch) - 1
     try:
         await database.submit_here(batch)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -69,13 +69,6 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal"):
             },
         }
 
-    def owners_query(self, values: Sequence[Sequence[msgspec.Raw]]) -> dict[str, Any]:
-        """Return the request of a query that finds at least the documents which have one of some values."""
-        positions = range(len(self.paths))
-        condition = " and ".join(f"v{position} in ($v{position})" for position in positions)
-        parameters = {f"v{position}": [value[position] for value in values] for position in positions}
-        return {"Query": f"from index '{self.name}' where {condition}", "QueryParameters": parameters}
-
     def for_writer(self) -> dict[str, Any]:
         """Return the rule as the writer reads and stores it. Its `Id` changes with its meaning."""
         meaning = {
@@ -99,16 +92,6 @@ class UniqueState(msgspec.Struct, frozen=True, rename="pascal"):
     """The response of `GET /unique`."""
 
     rules: list[UniqueRule]
-    marks: list[str]  # the `unique_mark` of each index whose name is like a declaration's
-    needs_reservations: bool  # No writer sees the documents of all shards, so a client has to reserve values.
-
-
-class PossibleOwners(msgspec.Struct, rename="pascal"):
-    """The response to an `owners_query` of one instance, or to `POST /unique/owners`, which asks all instances."""
-
-    results: list[msgspec.Raw]
-    is_stale: bool = False
-    silent_nodes: list[str] = []
 
 
 class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
@@ -150,10 +133,6 @@ def rules_of(definitions: Iterable[Mapping[str, Any]]) -> list[UniqueRule]:
     return [rule for rule in rules if rule is not None]
 
 
-def marks_of(index_names: Iterable[str]) -> list[str]:
-    return [unique_mark(name) for name in index_names if name.startswith(UNIQUE_PREFIX)]
-
-
 def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     try:
         (collection,), *paths = map(_path_in, re.findall(rf"(?:{_STEP})+", "".join(index["Maps"])))
@@ -171,11 +150,13 @@ def _rule_of(index: Mapping[str, Any]) -> UniqueRule | None:
     return None
 
 
-def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None) -> bytes:
+def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
     from pynori_core.documents import key_of
 
     flags = {"IsSuspended": True, "IsConverting": suspension is Suspension.CONVERTING} if suspension else {}
+    if is_shard:
+        flags["IsSharded"] = True
     by_collection: dict[str, list[dict[str, Any]]] = {}
     for rule in rules:
         by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | flags)

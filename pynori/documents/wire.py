@@ -40,9 +40,6 @@ SCAN_PAGE_KEYS = ("scanstart", "scansize")
 REQUIRE_ALL_KEY = "requireall"
 ALL_COLLECTIONS = "@all_docs"
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
-# The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
-UNIQUE_KEY = "unique"
-WRITER_MARK = "w"  # among those marks: the client needs to know no rule that one writer enforces for all writes
 # The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 MSGPACK = "application/msgpack"
@@ -57,7 +54,7 @@ def is_strong_ticket(ticket: str) -> bool:
 
 
 def unique_mark(index_name: str) -> str:
-    """Return the short hash by which a client names a unique index."""
+    """Return the short hash that keeps the shortened name of a unique rule apart from others."""
     return f"{zlib.crc32(to_lower(index_name).encode()):08x}"
 
 

@@ -81,11 +81,9 @@ OWN_LIBRARIES: Libraries = {"pynori.open": PynoriLibrary}
 
 
 class Callers:
-    """The clients of one round. They ask only the `members`, and leave out the acts that are named in `omitted`."""
+    """The clients of one round. They ask only the `members`."""
 
-    def __init__(
-        self, nodes: Nodes, members: Sequence[int], database: str, round: Round, omitted: Sequence[str] = ()
-    ) -> None:
+    def __init__(self, nodes: Nodes, members: Sequence[int], database: str, round: Round) -> None:
         self._nodes = nodes
         self._members = members
         self._database = database
@@ -93,7 +91,7 @@ class Callers:
         self._kinds: dict[str, list[_LibraryClient]] = {HTTP: []}
         self._idle_kinds: set[str] = set()  # whose next transfer is awaited
         self._clients = StrongClients(str(round.number), time.monotonic)
-        self._acts = [act for name, act in self._clients.acts.items() if name not in omitted]
+        self._acts = list(self._clients.acts.values())
 
     def threads(self, libraries: Libraries) -> list[Callable[[], None]]:
         """Open the libraries, and return a function for each client."""

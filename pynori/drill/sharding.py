@@ -20,6 +20,7 @@ from typing import Any
 from pynori.client.http import RequestFailed
 from pynori.drill.callers import Callers, Libraries
 from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.strong_clients import UNIQUE_RULE
 from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
 
 CLIENTS = 3
@@ -60,8 +61,7 @@ class Shards(Workload):
         self._replace_database(f"sharded{round.number}", is_sharded=round.number % 2 == 1)
         self._transfers = []
         self._switches = set()
-        # The writers of shards enforce no unique rule.
-        self._callers = Callers(self.nodes, self.nodes.members, self._database, round, omitted=("register",))
+        self._callers = Callers(self.nodes, self.nodes.members, self._database, round)
         transfers = (partial(self._transfer, round, number) for number in range(CLIENTS))
         return [partial(self._operate, round), *transfers, *self._callers.threads(self._libraries)]
 
@@ -73,6 +73,7 @@ class Shards(Workload):
         placement = nodes.placement()
         record = {"Sharding": {"Shards": dict.fromkeys("012", placement)}} if is_sharded else {"Topology": placement}
         nodes.ask(1, "PUT", f"/admin/databases?name={name}", record)
+        self._ask(1, "PUT", "/admin/indexes", {"Indexes": [UNIQUE_RULE.definition()]})
         self._ask(1, "POST", "/bulk_docs", {"Commands": [*map(_put, ACCOUNTS)]})
 
     def _ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = 20.0) -> Any:

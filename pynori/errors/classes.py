@@ -616,6 +616,26 @@ class PartLocked(OperationFailed):
     code = "part_locked"
 
 
+class UnclaimedValues(Overloaded):
+    """A batch takes unique values that are not locked in all shards. Its node tries again with these `claims`."""
+
+    code = "unclaimed_values"
+
+    def __init__(self, message: str, claims: list[bytes] | None = None) -> None:
+        super().__init__(message)
+        self.claims = claims or []
+
+
+class ExpiredOwners(Overloaded):
+    """Expired documents have unique values that a batch claims. `owners` has their ids and change vectors."""
+
+    code = "expired_owners"
+
+    def __init__(self, message: str, owners: list[tuple[str, str]] | None = None) -> None:
+        super().__init__(message)
+        self.owners = owners or []
+
+
 class NotSupportedInSharding(OperationFailed):
     """A sharded database cannot do this. The message says why."""
 

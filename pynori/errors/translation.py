@@ -23,6 +23,7 @@ from pynori.errors.classes import (
     DocumentConflict,
     DocumentDoesNotExist,
     DuplicateValue,
+    ExpiredOwners,
     ExpressionFailed,
     InternalError,
     InvalidArgument,
@@ -32,7 +33,9 @@ from pynori.errors.classes import (
     OperationFailed,
     Overloaded,
     PynoriError,
+    ShardMoved,
     StorageFailed,
+    UnclaimedValues,
     UnknownOutcome,
     UnsafeFilesystem,
     WritesStopped,
@@ -76,6 +79,7 @@ REFUSALS: dict[int, type[PynoriError]] = {
     11: AttachmentDoesNotExist,
     12: CounterMoved,
     13: OperationFailed,
+    22: ShardMoved,
     30: KeyCollision,
 }
 
@@ -131,6 +135,10 @@ def from_engine(error: engine.EngineError) -> PynoriError:
         ours: PynoriError = DocumentConflict(f"{str(error).rstrip('.')}. {advice}", error.document_id, error.offset)
     elif description := getattr(error, "unique_refusal", b""):
         ours = _from_unique_refusal(description)
+    elif claims := getattr(error, "claims", None):
+        ours = UnclaimedValues(str(error), claims)
+    elif owners := getattr(error, "expired_owners", None):
+        ours = ExpiredOwners(str(error), owners)
     elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
         ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):

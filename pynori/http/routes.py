@@ -428,7 +428,6 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/timeseries/ranges", series.ranges, READ, operation="timeseries"),
     Route("GET", "/databases/{db}/timeseries/stats", series.statistics, READ, operation="timeseries"),
     Route("GET", "/databases/{db}/unique", unique.get, READ),
-    Route("POST", "/databases/{db}/unique/owners", unique.owners, WRITE),
     Route("GET", "/databases/{db}/unique/suspects", unique.suspects, READ),
     Route("GET", "/debug/is-loaded", diagnostics.is_loaded, READ),
     Route("GET", "/debug/routes", monitoring.routes, READ),

@@ -21,7 +21,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 from pynori_core.documents import Applied, Batch, CommandResult, id_bucket, key_of, stays_within
-from pynori_core.writer import blocking_lock, copy_batch, encode_lock, has_extension_checks
+from pynori_core.writer import blocking_lock, copy_batch, encode_lock, first_patched_id, has_extension_checks
 
 from pynori import limits
 from pynori.cluster.model.sharding import ORIGINAL, Buckets, Shard, State, bitmap
@@ -35,10 +35,12 @@ from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import (
     DatabaseClosed,
     DatabaseNotRelevant,
+    ExpiredOwners,
     Overloaded,
     PynoriError,
     ShardMoved,
     Unavailable,
+    UnclaimedValues,
     UnknownOutcome,
     with_our_errors,
 )
@@ -57,6 +59,7 @@ from pynori.sharding.imports import Imports
 from pynori.sharding.parts import Part, Split, has_many_new_ids, records_of
 from pynori.sharding.shards import Instance, Shards
 from pynori.sharding.strong.calls import PUBLISH
+from pynori.sharding.strong.claims import Claims
 from pynori.sharding.strong.conditions import Condition, Conditions
 from pynori.sharding.strong.coordinator import Coordinator, Terms
 from pynori.sharding.strong.fences import FENCE_BODY, fence_name, has_later_fence
@@ -259,10 +262,12 @@ class ShardInstance:
     # ---- writes
 
     def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
-        """A batch that may meet a lock has to be kept, so that it can be submitted again. Only the writer can tell."""
+        """A batch that may meet a lock or need claims is kept for another attempt. Only the writer can tell."""
         if self._is_closed:
             return stays_within(batch, None)
-        return not self.notes.may_have_locks() and self._can_go_to_writer(batch, is_accepted)
+        if self.notes.may_have_locks() or self._database.has_ruled_put(batch):
+            return False
+        return self._can_go_to_writer(batch, is_accepted)
 
     def _can_go_to_writer(self, batch: Batch, is_accepted: bool) -> bool:
         """Return whether a batch needs no routing, and meets no lock in this instance's memory."""
@@ -323,7 +328,10 @@ class ShardInstance:
     async def _write_as_home(self, batch: Batch, split: Split, terms: Terms) -> list[CommandResult]:
         self.admit()
         if not split.foreign and terms.confirm is None and terms.condition is None:
-            return await self._commit_past_locks(batch, terms.is_accepted)
+            return await self._commit_own(batch, terms.is_accepted)
+        return await self._coordinate(batch, split, terms)
+
+    async def _coordinate(self, batch: Batch, split: Split, terms: Terms) -> list[CommandResult]:
         if self.shard.number == ORIGINAL and self.shard.has_log and self._published_since != self._since:
             await self._publish_division()
         if self.notes.names(LOCKS, CUT):  # The writer would refuse it, after the other shards have taken their locks.
@@ -379,7 +387,25 @@ class ShardInstance:
         """Write a batch of this shard's documents as soon as nothing locks them. Raises ShardMoved."""
         await self.wait_for_locks(batch, is_accepted)
         self.admit()
-        return await self._commit_past_locks(batch, is_accepted)
+        return await self._commit_own(batch, is_accepted)
+
+    async def _commit_own(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        """Write a batch of this shard's documents. The other shards take part only if it takes unique values."""
+        try:
+            return await self._commit_past_locks(batch, is_accepted)
+        except UnclaimedValues as error:
+            return await self._run_uninterrupted(self._write_claiming(batch, is_accepted, error))
+
+    async def _write_claiming(self, batch: Batch, is_accepted: bool, refusal: UnclaimedValues) -> list[CommandResult]:
+        """Write a batch of this shard's documents, for which the writer has demanded claims. Raises ShardMoved."""
+        if first_patched_id(batch) is not None:  # Only a prepared patch can be locked, so its caller does that first.
+            raise refusal
+        with suppress(Replaced):
+            if self._can_be_home:
+                self.admit()
+                split = Split(batch, self.shards.map, self.shard.group_id, self._rand, is_own=True)
+                return await self._coordinate(batch, split, Terms(is_accepted, claims=refusal.claims))
+        raise ShardMoved(f"{self.shard.title} has been replaced, or is moving to another node")
 
     def _commit_past_locks(self, batch: Batch, is_accepted: bool) -> Awaitable[list[CommandResult]]:
         return self._submit_past_locks(batch, lambda copy: self._database.submit_here(copy, is_accepted))
@@ -413,6 +439,9 @@ class ShardInstance:
     ) -> list[CommandResult]:
         try:
             return await first_attempt
+        except UnclaimedValues as error:
+            with suppress(ShardMoved):
+                return await self._write_claiming(batch, is_accepted, error)
         except Overloaded as error:
             if not blocking_lock(error):
                 raise
@@ -525,17 +554,20 @@ class ShardInstance:
             return await self.read_in_thread(self._read, ids, has_json)
         return self._read(ids, has_json)
 
-    def serve_prepare(self, id: bytes, sent_intent: Any, wait_s: float | None) -> Awaitable[int]:
+    def serve_prepare(self, id: bytes, sent_intent: Any, wait_s: float | None, sent_claims: Any = ()) -> Awaitable[int]:
         deadline = None if wait_s is None else self._loop.time() + wait_s
-        return self._run_uninterrupted(self._prepare(id, msgspec.convert(sent_intent, Intent), deadline))
+        intent = msgspec.convert(sent_intent, Intent)
+        return self._run_uninterrupted(self._prepare(id, intent, msgspec.convert(sent_claims, Claims), deadline))
 
-    async def _prepare(self, id: bytes, intent: Intent, deadline: float | None) -> int:
+    async def _prepare(self, id: bytes, intent: Intent, claims: Claims, deadline: float | None) -> int:
         assert intent.part is not None
         contents = intent.part.contents()
         try:
             with self._database.contents.held(contents):
                 await copy_contents(self._database, self.shards, intent.coordinator, contents)
-                return await self._participant.prepare(id, intent, deadline)
+                return await self._participant.prepare(id, intent, claims, deadline)
+        except UnclaimedValues, ExpiredOwners:
+            raise
         except Unavailable as error:  # The lock may be taken, so no other member must get the part under this id.
             raise ShardMoved(error.message) from error
 

@@ -32,7 +32,7 @@ from pynori.documents import attachments
 from pynori.documents.contents import Content
 from pynori.documents.kinds import Kind
 from pynori.documents.series import commands as series_commands
-from pynori.errors import PartLocked, ShardMoved, with_our_errors
+from pynori.errors import DuplicateValue, ExpiredOwners, PartLocked, ShardMoved, UnclaimedValues, with_our_errors
 from pynori.runtime.system.rand import Rand
 
 # What `command_buckets` gives for a command without a bucket. A LOCAL command stays on this instance, ANY_SHARD is a
@@ -99,14 +99,18 @@ class Split:
 
     __slots__ = ("count", "foreign", "has_own_documents", "own")
 
-    def __init__(self, batch: Batch, shard_map: ShardMap, own_group_id: str, rand: Rand) -> None:
-        """Assign each command to its shard. Raises ShardUnavailable if one belongs to a shard that is lost."""
+    def __init__(self, batch: Batch, shard_map: ShardMap, own_group_id: str, rand: Rand, is_own: bool = False) -> None:
+        """Assign each command to its shard. Raises ShardUnavailable if one belongs to a shard that is lost.
+
+        `is_own` says that the batch has been routed to this instance already, together with its new ids.
+        """
         buckets = command_buckets(batch)
         self.count = len(buckets)
-        new_ids_bucket = _bucket_for_new_ids(buckets, rand) if ANY_SHARD in buckets else 0
+        new_ids_bucket = _bucket_for_new_ids(buckets, rand) if ANY_SHARD in buckets and not is_own else 0
         shards = {shard.number: shard for shard in shard_map.shards}
         own_number = next((shard.number for shard in shard_map.shards if shard.group_id == own_group_id), _NO_SHARD)
-        positions = positions_by_shard(buckets, shard_map.starts, shard_map.owner_numbers, own_number, new_ids_bucket)
+        starts, owners = ([0], [own_number]) if is_own else (shard_map.starts, shard_map.owner_numbers)
+        positions = positions_by_shard(buckets, starts, owners, own_number, new_ids_bucket)
         if None in positions:
             raise shard_map.loss_error()
         self.own = positions.pop(own_number, [])
@@ -159,4 +163,10 @@ def split_batch(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
 def raise_first(errors: Sequence[BaseException]) -> None:
     """Raise the first error, preferring one that a second attempt would meet again."""
     if errors:
-        raise min(errors, key=lambda error: isinstance(error, PartLocked | ShardMoved))
+        raise min(errors, key=_rank_of)
+
+
+def _rank_of(error: BaseException) -> tuple[bool, ...]:
+    """As in a single writer, unique values count after other conditions, and a refused batch deletes no owner."""
+    later_kinds = (ExpiredOwners, PartLocked | ShardMoved, UnclaimedValues, DuplicateValue)
+    return tuple(isinstance(error, kind) for kind in later_kinds)

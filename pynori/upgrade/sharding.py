@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgspec
 from pynori_core.documents import Batch, DocumentSnapshot
+from pynori_core.writer import COMMITTED, copy_batch
 
 from pynori.cluster.model.lineage import entries_of
 from pynori.documents import receipts
@@ -221,7 +222,7 @@ class OldBatches:
             erasure.add(batch)
             receipts.Receipt(receipts.NEVER_EXPIRED + id, digest=timestamp).add_without_results(batch)
             try:
-                await self._database.submit_here(batch, timestamp=timestamp)
+                await self._database.submit_here(copy_batch(batch, claims=COMMITTED), timestamp=timestamp)
             except (BadRequest, Conflict, OperationFailed) as error:  # A failover had let a client change a document.
                 log.error("upgrade", f"a committed part of a batch cannot be applied: {error}", db=self._database.name)
                 timestamp = None

@@ -373,8 +373,8 @@ def test_a_malformed_plan_damages_no_document(memory):
     assert memory.collection("Rows")[1]["kept"] == 1
 
 
-@pytest.mark.parametrize("route", ["bulk_docs/edit", "unique/owners", "bulk_docs/precedence"])
-@pytest.mark.parametrize("body", [[], {}, {"Collection": 1, "Rule": 1, "DurationMs": "long"}])
+@pytest.mark.parametrize("route", ["bulk_docs/edit", "bulk_docs/precedence"])
+@pytest.mark.parametrize("body", [[], {}, {"Collection": 1, "DurationMs": "long"}])
 def test_a_malformed_body_is_refused(server, url, route, body):
     with HttpClient(server.url) as client, pytest.raises(RequestFailed) as refusal:
         client.call("POST", f"/databases/{url.rpartition('/')[2]}/{route}", body)

@@ -124,9 +124,6 @@ def unique_values_and_edits(caller):
     assert caller.get("docs", id=id)["Results"][0]["Count"] == 2
     assert eventually(lambda: caller.call("POST", "bulk_docs/upsert", upsert)["Id"]) == id
     assert not caller.get("unique/suspects", rule=UNIQUE_RULE.name)["Ids"]
-    wanted = {"Rule": UNIQUE_RULE.name, "Values": [[id]]}
-    with pytest.raises(Refused, match="is not sharded"):
-        caller.call("POST", "unique/owners", wanted)
     (owner,) = caller.get("docs", id=id)["Results"]
     assert owner["Count"] == 2
     return stable([owner, caller.get("unique")])

@@ -48,7 +48,6 @@ PUBLISHED = {
     "Router._next_return_ms",
     "Router._used_ms",
     "RowResults._projector",
-    "UniqueWrites._duties",
     "_Asker.free",
 }
 

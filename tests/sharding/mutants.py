@@ -25,7 +25,7 @@ def of_instance(old: str, new: str, test: str) -> Mutant:
 MUTANTS = {
     "a decision does not need its lock": strong(
         "participant",
-        "copy_batch(part, released_lock=id)",
+        "copy_batch(part, id, claims)",
         "copy_batch(part)",
         "test_a_frozen_coordinator_cannot_commit_what_the_others_have_aborted",
     ),
@@ -44,6 +44,11 @@ MUTANTS = {
         "None if self.notes.lock_names() or self.notes.names(DECISIONS) else since",
         "since",
         "test_a_shard_is_not_replaced_while_it_has_a_part",
+    ),
+    "a claim locks nothing": Mutant(
+        "pynori.sharding.strong.participant",
+        (("yield from claims.lock_keys()", "pass"),),
+        test="tests/sharding/test_unique.py::test_a_value_stays_locked_until_its_batch_has_ended",
     ),
     "a fence is never lifted": strong(
         "fences",

@@ -5,13 +5,14 @@ import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
 import pynori
 from pynori.errors import DuplicateValue
-from tests.sharding.databases import put
-from tests.sharding.test_copy import run
+from tests.sharding.databases import Db, Refused, put
+from tests.waiting import wait_until
 
 STRONG = {"Replication.Consistency": "Strong"}
 _numbers = itertools.count()
@@ -230,9 +231,25 @@ def test_merged_queries_of_transactions_run_beside_those_of_another_database(clu
         assert run_together(count_in_transactions, [db, other]) == [{1}, {1}]
 
 
-def test_a_division_is_refused_if_unique_fields_would_bind_only_some_writers(plain):
-    with pynori.open(f"{plain.url}/{plain.name}") as client:
-        client.collection("Users", unique=["mail"]).put({"mail": "a"})
-    division = run("database", "shard", "divide", plain.name, "2", "--dry-run", "--url", plain.url, code=1)
-    assert "the unique fields of Users are checked only" in division.stderr
-    run("database", "shard", "divide", plain.name, "2", "--dry-run", "--allow-duplicates", "--url", plain.url)
+def test_bulk_writes_and_writes_to_one_shard_keep_a_unique_rule(shared, client, name):
+    users = client.collection(name, unique=["email"])
+    first, second, third = ids_on_each_shard(shared, name)
+    users.put({"email": "a"}, id=first)
+    users.put({"email": "b"}, id=second)
+    duplicate = put(third, {"email": "a"}, name)
+    with pytest.raises(Refused, match="must be unique"):
+        shared.ask("POST", "/bulk_insert", [duplicate])
+    with pytest.raises(Refused, match="must be unique"):
+        Db(shared.url, f"{shared.name}$2").save(duplicate)
+    report = shared.ask("POST", "/import", f"id,email\n{third},a\n".encode(), name="users.csv", collection=name)
+    assert "must be unique" in str(report["RejectedRows"])
+    patching = shared.ask("PATCH", "/queries", {"Query": {"Query": f"from {name} update {{ this.email = 'b' }}"}})
+    state = partial(shared.ask, "GET", "/operations/state", id=patching["OperationId"])
+    wait_until(lambda: state()["Status"] != "InProgress")
+    assert "must be unique" in str(state())
+    assert sorted(user["email"] for user in users) == ["a", "b"]
+
+    commands = [put(f"{name}/many/{number}", {"email": number}, name) for number in range(3_000)]
+    assert shared.send("POST", "/bulk_insert", commands).status == 201
+    assert len(users) == 3_002
+    assert users.duplicates() == []

@@ -17,7 +17,7 @@ cdef const char* NOTE_CHANGED_TEXT = "nothing was written, because the batch ove
 cdef enum NoteAction:
     NOTE_WRITE                         # Without a body, the note is erased.
     NOTE_EXPECT                        # Without a body, it must be missing.
-    NOTE_ERASE_EXISTING
+    NOTE_ERASE_EXISTING                # Its body is the batch's claims. Without a name, it only has those.
 
 cdef packed struct NoteHeader:         # followed by the name and the body
     uint8_t name_size
@@ -53,7 +53,7 @@ cdef bint note_order_decode(const Command* command, NoteOrder* order) noexcept n
 
 cdef bint note_fits(const NoteOrder* order, const Item* stored) noexcept nogil:
     if order.action == NOTE_ERASE_EXISTING:
-        return stored.body_size != 0
+        return stored.body_size != 0 or order.name.size == 0
     if order.action == NOTE_WRITE:
         return True
     if stored.body_size != order.body.size:
@@ -75,6 +75,8 @@ cdef int agreed_note_execute(Writer* writer, const Command* command, Output* res
     if not note_fits(&order, &stored):
         error_set(&failure.detail, E_BUSY, b"%s", NOTE_CHANGED_TEXT)
         return E_BUSY
+    if order.action == NOTE_ERASE_EXISTING:
+        order.body.size = 0
     if order.action == NOTE_EXPECT or (order.body.size == 0 and stored.body_size == 0):
         return result_nothing(command, results)
     if order.body.size == 0:

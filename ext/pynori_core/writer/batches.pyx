@@ -6,7 +6,7 @@ the commands before it. On a shard, a command for a bucket of another shard is *
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, output_clear, unlikely
+from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, likely, output_clear, unlikely
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_DEPART, COMMAND_EXTEND, COMMAND_GUARD, COMMAND_KNOWN,
     COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, ITEM_NOTE, Command,
@@ -32,6 +32,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     cdef uint32_t index = 0
     cdef Command command
     cdef uint64_t etag = writer.state.last_etag
+    cdef Span claims = claims_of(commands, size)
     cdef Edit edit
     cdef int code
     edit.candidates_left = 0
@@ -42,8 +43,10 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     while position < size:
         command_decode(commands + position, &command)
         writer.unique.command_index = index
-        if unlikely(writer.unique.suspects.size != 0) and is_last_note(&command, size - position):
-            code = unique_check(writer, results, failure)
+        if unlikely(writer.unique.suspects.size != 0 or claims.size != 0) and is_last_note(&command, size - position):
+            failure.command = 0
+            code = rules_check(writer, claims, etag, results, failure)
+            claims.size = 0
             if code != OK:
                 return batch_fail(writer, code, commands, failure)
         if unlikely(writer.tables.buckets != NULL) and is_misplaced(writer, &command):
@@ -99,7 +102,10 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             return batch_fail(writer, code, commands, failure)
         position += command.header.size
         index += 1
-    code = unique_check(writer, results, failure) if unlikely(writer.unique.suspects.size != 0) else OK
+    if likely(writer.unique.suspects.size == 0 and claims.size == 0):
+        return OK
+    failure.command = 0
+    code = rules_check(writer, claims, etag, results, failure)
     return OK if code == OK else batch_fail(writer, code, commands, failure)
 
 

@@ -97,6 +97,8 @@ cdef object user_exception(const UserTxn* user):
     exception = command_exception(&user.failure, user.commands, user.commands_size)
     if is_unique_refusal(&user.failure):
         exception.unique_refusal = user.results.data[:user.results.size]
+    elif is_claim_refusal(&user.failure):
+        claim_refusal_describe(exception, user.failure.detail.offset, &user.results)
     elif is_edit_refusal(&user.failure) or is_rule_refusal(&user.failure):
         exception.refusal = user.failure.detail.offset
     return exception

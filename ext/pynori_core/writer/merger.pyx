@@ -222,7 +222,7 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
         txn.error = user.failure.detail    # half of it is written, and there is no savepoint to go back to
     if code >= E_IO or txn.error.code != OK:
         return code
-    if not is_unique_refusal(&user.failure):
+    if not is_unique_refusal(&user.failure) and not is_claim_refusal(&user.failure):
         output_clear(&user.results)
     if several:
         atomic_add64(&merger.counters.rollbacks, 1)

@@ -208,12 +208,15 @@ def lock_has_any(bytes body not None, keys not None) -> bool:
     return False
 
 
-def copy_batch(Batch batch not None, bytes released_lock not None=b""):
-    """Return a copy of a batch. With the name of a lock, a first command releases that, and fails if it is gone."""
+def copy_batch(Batch batch not None, bytes released_lock not None=b"", bytes claims not None=b""):
+    """Return a copy of a batch. With the name of a lock, a first command releases that, and fails if it is gone.
+
+    That command also has the `claims` (`unique_claims.pyx`).
+    """
     cdef Batch copy = Batch()
     batch.check_handed_over()
-    if released_lock:
-        add_note_order(copy, SHARD_LOCKS, NOTE_ERASE_EXISTING, released_lock, b"")
+    if released_lock or claims:
+        add_note_order(copy, SHARD_LOCKS, NOTE_ERASE_EXISTING, released_lock, claims)
     if batch.count:
         output_append(&copy.records, batch.records.data, batch.records.size)
     if copy.records.failure != OK:

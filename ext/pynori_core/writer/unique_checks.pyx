@@ -69,15 +69,23 @@ cdef int value_key_read(Writer* writer, const BlittableValue* rule, uint32_t col
 cdef int owners_find(Writer* writer, const BlittableValue* rule, uint32_t collection, Text body, uint64_t taker_etag,
                      Owners* owners) noexcept nogil:
     """Find the owners of `writer.unique.value`, other than the document that takes it. Stop at an expired one."""
-    cdef Cursor cursor
-    cdef Item item
     cdef Text key
     owners.live_count = 0
     owners.expired_key_size = 0
     cdef int code = value_key_read(writer, rule, collection, body, &key)
-    if code == OK:
-        cursor_init(&cursor, &writer.values.tree)
-        code = stay_within(cursor_seek(&cursor, key.data, key.size), &cursor, key.data, key.size)
+    code = code or owners_seek(writer, rule, key, taker_etag, owners)
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int owners_seek(Writer* writer, const BlittableValue* rule, Text key, uint64_t taker_etag,
+                     Owners* owners) noexcept nogil:
+    """Do the same among the entries that begin with a key."""
+    cdef Cursor cursor
+    cdef Item item
+    owners.live_count = 0
+    owners.expired_key_size = 0
+    cursor_init(&cursor, &writer.values.tree)
+    cdef int code = stay_within(cursor_seek(&cursor, key.data, key.size), &cursor, key.data, key.size)
     while code == OK and owners.live_count < 2 and owners.expired_key_size == 0:
         code = entry_document(&writer.tables, &cursor, &item)
         if code == OK and item.etag != taker_etag:
@@ -114,49 +122,41 @@ cdef int expired_delete(Writer* writer, const uint8_t* key, size_t key_size) noe
     return document_write(writer, &subject, subject.cover.collection, vector_count, MADE_HERE)
 
 
-cdef int unique_check(Writer* writer, Output* results, CommandFailure* failure) noexcept nogil:
-    """Examine the suspects of the batch, and forget them."""
-    cdef Output* suspects = &writer.unique.suspects
-    cdef const Suspect* suspect
-    cdef size_t offset = 0
-    cdef int code = OK
-    while code == OK and offset < suspects.size:
-        suspect = <const Suspect*>(suspects.data + offset)  # The deletions below add none.
-        offset += sizeof(Suspect) + suspect.key_size
-        failure.command = suspect.command_index
-        code = suspect_check(writer, suspect, results, failure)
-    output_clear(suspects)
-    return code
+cdef int suspect_read(Writer* writer, const Suspect* suspect, const BlittableValue* rule, Item* item, Output* results,
+                      CommandFailure* failure) noexcept nogil:
+    """Read the last version that the batch has given a document, and its `writer.unique.value`, or else E_NOT_FOUND."""
+    cdef int code = document_find(&writer.tables, <const uint8_t*>(suspect + 1), suspect.key_size, item)
+    if code != OK or item.header.collection != suspect.collection:
+        return code or E_NOT_FOUND
+    cdef BlittableValue document = root_of(item.body, item.body_size)
+    cdef Holding holding = unique_value_read(rule, &document, &writer.unique.value)
+    if holding == HOLDS_NOTHING:
+        return writer.unique.value.failure or E_NOT_FOUND
+    if holding == HOLDS_CONTAINER:
+        return unique_refuse(rule, &document, NULL, results, failure)
+    if is_set_aside(writer, rule_id_of(rule)):
+        return refuse_unbuilt(writer, rule, failure)
+    return writer.unique.value.failure
 
 
-cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, CommandFailure* failure) noexcept nogil:
-    """Examine the last version that the batch has given the document."""
-    cdef BlittableValue rules, rule, document
-    cdef Holding holding
+cdef int suspect_check(Writer* writer, const Suspect* suspect, const BlittableValue* rule, Output* results,
+                       CommandFailure* failure) noexcept nogil:
+    """Examine a suspect in a database without shards."""
+    cdef BlittableValue document
     cdef Owners owners
     cdef Item item
-    cdef int code = unique_rules_of(writer, suspect.collection, &rules)
+    cdef int code = OK
     while code == OK:                      # once more after each expired owner
-        code = document_find(&writer.tables, <const uint8_t*>(suspect + 1), suspect.key_size, &item)
-        if code != OK or item.header.collection != suspect.collection:
-            return OK if code == E_NOT_FOUND else code
-        rule = element_of(&rules, suspect.rule_index)
-        document = root_of(item.body, item.body_size)
-        holding = unique_value_read(&rule, &document, &writer.unique.value)
-        if holding == HOLDS_NOTHING:
-            return OK
-        if holding == HOLDS_CONTAINER:
-            return unique_refuse(&rule, &document, NULL, results, failure)
-        if is_set_aside(writer, rule_id_of(&rule)):
-            return refuse_unbuilt(writer, &rule, failure)
-        code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection,
-                                                          Text(item.body, item.body_size), item.etag, &owners)
+        code = suspect_read(writer, suspect, rule, &item, results, failure)
+        code = code or owners_find(writer, rule, suspect.collection, Text(item.body, item.body_size), item.etag,
+                                   &owners)
         if code != OK:
-            return code
-        if owners.live_count == 0 and is_suspended(&rule):
-            return refuse_suspended(&rule, failure)
+            return OK if code == E_NOT_FOUND else code
+        if owners.live_count == 0 and is_suspended(rule):
+            return refuse_suspended(rule, failure)
         if owners.expired_key_size == 0:
-            return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
+            document = root_of(item.body, item.body_size)
+            return unique_refuse(rule, &document, &owners, results, failure) if owners.live_count else OK
         code = expired_delete(writer, owners.expired_key, owners.expired_key_size)
     return code
 

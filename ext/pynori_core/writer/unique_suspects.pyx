@@ -37,6 +37,11 @@ cdef inline bint is_suspended(const BlittableValue* rule) noexcept nogil:
     return member_of(rule, b"IsSuspended").type == BLITTABLE_TRUE
 
 
+cdef inline bint is_sharded(const BlittableValue* rule) noexcept nogil:
+    """Return whether other shards may have a value too (`unique_claims.pyx`)."""
+    return member_of(rule, b"IsSharded").type == BLITTABLE_TRUE
+
+
 cdef inline bint are_same_bytes(const Output* first, const Output* second) noexcept nogil:
     return first.size == second.size and (first.size == 0 or not memcmp(first.data, second.data, first.size))
 
@@ -101,7 +106,7 @@ cdef bint is_suspect(Writer* writer, const Subject* subject, const BlittableValu
         return has_expired(before, now) and not has_expired(after, now)
     writer.unique.has_taken_value = True
     # The value before may have had the same key, and then no entry has changed.
-    if is_shared or before.type != 0 or is_set_aside(writer, rule_id_of(rule)):
+    if is_shared or before.type != 0 or is_set_aside(writer, rule_id_of(rule)) or is_sharded(rule):
         return True
     # A conflict must remain resolvable, since the conversion that resumes the rule waits for that.
     return is_suspended(rule) and not subject.conflicted

@@ -109,7 +109,7 @@ class Finding[T]:
             # It is rounded, so that a repeated query may be answered from a cache.
             self._horizon = (SystemClock().now() + self._margin).replace(microsecond=0)
         horizon = 0 if self._horizon is None else ticks_of(self._horizon)
-        return Clause(_CONDITION, (with_page(self._plan_json, take, mode, count_max, horizon).decode(),))
+        return find_clause(with_page(self._plan_json, take, mode, count_max, horizon))
 
     def _has_passed_horizon(self) -> bool:
         """Return whether a certain match of the last response may have expired, and if so allow the next more time."""
@@ -185,6 +185,11 @@ class Finding[T]:
     def all_ids(self) -> Answer:
         """Return the ids of all candidates, which include the uncertain ones."""
         return self._matching.ask(Lookup(self._clause(FindMode.PAGE, ALL_MATCHES), results=SELECT_IDS))
+
+
+def find_clause(plan_json: bytes) -> Clause:
+    """Return the condition of the query that runs a result of `with_page`."""
+    return Clause(_CONDITION, (plan_json.decode(),))
 
 
 def named_ids(condition: Condition) -> list[str] | None:

@@ -105,7 +105,7 @@ class Agreement:
         keeps_collections = False
         if proposal.compare_versions is not None:
             keeps_collections = await gil.run(self._is_long, proposal.compare_versions)
-        if keeps_collections and not database.admission.growth_refused and not self._opened.unique.apply_to(batch):
+        if keeps_collections and not database.admission.growth_refused and not database.has_ruled_put(batch):
             return False
         copy = await gil.run(self._is_long, partial(select_commands, batch, list(range(len(batch)))))
         return await try_batch(database, copy)

@@ -33,7 +33,15 @@ from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
 from pynori.documents.wire import IDS_ONLY_KEY, QUERY_KEY, STAGED_KEY
-from pynori.errors import BadRequest, Conflict, ConsistencyChanged, InvalidArgument, OperationFailed, PynoriError
+from pynori.errors import (
+    BadRequest,
+    Conflict,
+    ConsistencyChanged,
+    InvalidArgument,
+    OperationFailed,
+    PynoriError,
+    UnclaimedValues,
+)
 from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import parse
@@ -64,7 +72,6 @@ from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.http.handlers.sharded_transactions import ShardedCommit
 from pynori.http.handlers.transactions import ServerCommitter, outline_of, patience_of
-from pynori.http.handlers.unique import check_marks
 from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.fair_pool import work_for
@@ -155,14 +162,12 @@ class _Saving:
         self._entry = entry
         try:
             await precedence.wait(entry, patience_of(self._request))
-            check_marks(self._request)
             return await settle(self.write_parsed(batch, receipt))
         finally:
             precedence.leave(entry)
 
     def _run(self, receipt: Receipt | None) -> Reply:
         request = self._request
-        check_marks(request)
         if self.is_long:
             return self._run_long(receipt)
         ids_only = bool(request.query_text) and IDS_ONLY_KEY in request.query and request.flag(IDS_ONLY_KEY)
@@ -226,9 +231,10 @@ class _Saving:
         """Retry a natively read batch with patches on the general path.
 
         This is needed when the writer has declined a patch, or has failed with an error that does not account for
-        patches.
+        patches, or when a patch takes a unique value in a shard.
         """
-        if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
+        # After these, surely nothing was written.
+        if not isinstance(error, BadRequest | Conflict | OperationFailed | UnclaimedValues):
             raise error
         waits = Waits.of(self._request)
         return await _finish(self._submit(self._plan(self.parse(), receipt)), waits)

@@ -128,7 +128,7 @@ async def _agree_under_guards(request: Request, proposal: Proposal, agreement: A
     state, request_id = request.server.state, request.raft_request_id()
     transaction = (request.database_name, proposal.values, proposal.documents)
     is_guarded = not request.flag("disableatomicdocumentwrites")
-    is_held = proposal.compare_versions is not None or request.open_database().unique.apply_to(proposal.trial)
+    is_held = proposal.compare_versions is not None or request.open_database().database.has_ruled_put(proposal.trial)
     needs_check = is_held or (is_guarded and proposal.unguarded) or (proposal.documents and agreement.is_replicated)
     if not needs_check:
         return await state.transactions.propose(*transaction, is_guarded, request_id)

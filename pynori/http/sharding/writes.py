@@ -298,5 +298,4 @@ RULES: Rules = {
     "POST /timeseries": by_id("docid"),
     "GET /unique": ANY_SHARD,
     "GET /unique/suspects": ANY_SHARD,
-    "POST /unique/owners": ANY_SHARD,
 }

@@ -3,8 +3,8 @@
 A rule needs one order of writes. So a multi-master database gets no new rule, and one with a rule does not become
 multi-master. If it has both nevertheless, from an upgrade or a restore, it takes no new values until it is converted.
 
-The writer of a shard gets no rules. It sees only some of the documents, and must not refuse its part of a batch that
-the other shards have committed.
+The writer of a shard sees only some of the documents, so it takes a new value only with a claim on it
+(`sharding/strong/claims.py`).
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
-from pynori_core.documents import Batch, key_of, now_ticks
-from pynori_core.writer import CollectionFilter
+from pynori_core.documents import now_ticks
 
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
@@ -24,7 +23,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
-from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of, rules_of
+from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, rules_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
 from pynori.parts.part import Part, Record
@@ -80,6 +79,7 @@ class DatabaseUniqueRules(Part):
         self._state = state
         self._enforced: list[UniqueRule] | None = None
         self._suspension: Suspension | None = None
+        self._is_shard = False
         self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
@@ -87,21 +87,20 @@ class DatabaseUniqueRules(Part):
     def follow(self, record: Record) -> None:
         indexes = record.get("Indexes") or {}
         self.rules = rules_of(indexes.values())
-        self.marks = marks_of(indexes)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         self._expires = EXPIRATION in expiration.rules_of(record)
-        enforced = self.rules if self._database.options.buckets is None else []
+        enforced = self.rules
         suspension = None
         if enforced and self._is_replicated:
             suspension = Suspension.CONVERTING if is_wanted(record) else Suspension.MULTI_MASTER
-        if enforced == self._enforced and suspension is self._suspension:
+        if enforced == self._enforced and suspension is self._suspension and is_shard(record) == self._is_shard:
             return
-        self._database.enforce_unique(enforced, suspension)
+        self._is_shard = is_shard(record)
+        self._database.enforce_unique(enforced, suspension, self._is_shard)
         self._suspension = suspension
         self._enforced = enforced
         self._unbuilt = {}
-        self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
         if enforced:
             self._tasks.start(f"unique rules of {self._database.name}", self._adopt(enforced, self._unbuilt))
 
@@ -140,17 +139,8 @@ class DatabaseUniqueRules(Part):
         """Whether this instance's writer can refuse every write of the database."""
         return not self._is_replicated and self._database.neighbours is None
 
-    @property
-    def needs_reservations(self) -> bool:
-        """Whether clients have to keep values unique, because this instance is a shard."""
-        return self._database.neighbours is not None
-
     def state(self) -> UniqueState:
-        return UniqueState(self.rules, self.marks, self.needs_reservations)
-
-    def apply_to(self, batch: Batch) -> bool:
-        """Return whether a batch puts a document into a collection whose rules the writer enforces."""
-        return bool(self._enforced) and self._collections.size_bytes(batch) > 0
+        return UniqueState(self.rules)
 
     def problems(self) -> list[Problem]:
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 from pynori_core.documents import Batch
-from pynori_core.writer import copy_batch, expect_agreed_note, write_agreed_note
+from pynori_core.writer import COMMITTED, copy_batch, expect_agreed_note, write_agreed_note
 
 from pynori.documents.database import Database
 from pynori.documents.trial import try_batch
@@ -54,10 +54,12 @@ class Conditions:
         self._own = own
         self._network = network
 
-    async def store(self, id: bytes, own: Batch, decision: Decision, condition: Condition) -> Conditional:
+    async def store(
+        self, id: bytes, own: Batch, claims: bytes, decision: Decision, condition: Condition
+    ) -> Conditional:
         """Try the home's part, and store it with its condition. Without a majority of the cluster, store nothing."""
         after = await self._network.read_last_condition(self._own)
-        await try_batch(self._database, copy_batch(own), released_lock=id)
+        await try_batch(self._database, copy_batch(own), id, claims)
         await self._notes.catch_up()
         if not (intent := self._notes.read(INTENTS, id)):  # An abort erases it with the lock.
             raise ShardMoved("another shard has given the batch up")
@@ -89,7 +91,7 @@ class Conditions:
             write_agreed_note(batch, INTENTS, id, b"")
         add_erasure(batch, id)
         timestamp = conditional.decision.timestamp if is_committed else 0
-        await self._database.submit_here(with_our_errors(copy_batch)(batch, id), timestamp=timestamp)
+        await self._database.submit_here(with_our_errors(copy_batch)(batch, id, COMMITTED), timestamp=timestamp)
 
 
 @with_our_errors

@@ -6,11 +6,13 @@ Each is one commit with a condition that the writer checks, so none depends on a
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 
 import msgspec
 from pynori_core.documents import Batch, CommandResult, batch_keys
 from pynori_core.writer import (
+    COMMITTED,
     changed_keys,
     copy_batch,
     encode_lock,
@@ -24,11 +26,17 @@ from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.documents.locks import Lock
 from pynori.documents.trial import try_batch
-from pynori.errors import Overloaded, with_our_errors
+from pynori.errors import (
+    Overloaded,
+    PynoriError,
+    UnclaimedValues,
+    with_our_errors,
+)
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
 from pynori.sharding.inherited_receipts import find_here
 from pynori.sharding.parts import Part, Split, records_of
+from pynori.sharding.strong.claims import Claims
 from pynori.sharding.strong.conditions import Conditions, add_erasure
 from pynori.sharding.strong.extension_checks import confirm_extensions
 from pynori.sharding.strong.kept_results import add_guides, part_receipt_name, part_results_in
@@ -57,23 +65,48 @@ class Participant:
 
     # ---- in the home shard
 
-    async def begin(self, id: bytes, intent: Intent, own: Batch, generation: bytes, deadline: float | None) -> None:
-        """Lock the documents of the home's part, unless `settle` has given an answer since `generation` was read."""
-        part = await gil.run(is_large(own), partial(Part.of_documents, own))
-        taking = await gil.run(is_large(own), partial(_taking_of, id, intent, own, _further_keys(part)))
+    async def begin(
+        self, id: bytes, intent: Intent, own: Batch, claims: Claims, generation: bytes, deadline: float | None
+    ) -> None:
+        """Lock the documents of the home's part, unless `settle` has given an answer since `generation` was read.
+
+        The decision checks the part. With claims it is also tried now, so that all shards report their owners together.
+        """
+        is_long = is_large(own) or len(claims) > limits.GIL_STEP_ITEMS
+        part = await gil.run(is_long, partial(Part.of_documents, own))
+        taking = await gil.run(is_long, partial(_taking_of, id, intent, own, _further_keys(part, claims)))
         expect_agreed_note(taking, GENERATION, b"", generation)
+        if claims:
+            await self._lock_and_try(id, taking, own, claims, _waiter_for(own, part, claims), deadline)
+            return
         await self._notes.lock_in_turn(
-            lambda: self._notes.take_lock(copy_batch(taking)), _waiter_for(own, part), deadline
+            lambda: self._notes.take_lock(copy_batch(taking)), _waiter_for(own, part, claims), deadline
         )
 
+    async def find_claims(self, own: Batch) -> list[bytes]:
+        """Return the claims that the home's part needs, as far as a trial without its lock can tell."""
+        with suppress(PynoriError):  # The next attempt reports it.
+            try:
+                await try_batch(self._database, copy_batch(own))
+            except UnclaimedValues as error:
+                return error.claims
+        return []
+
     async def decide(
-        self, id: bytes, own: Batch, split: Split, decision: Decision, is_accepted: bool, has_condition: bool = False
+        self,
+        id: bytes,
+        own: Batch,
+        claims: bytes,
+        split: Split,
+        decision: Decision,
+        is_accepted: bool,
+        has_condition: bool = False,
     ) -> list[CommandResult]:
         """Write the home's part with the decision, if its lock is still there. Its intent is erased later."""
         part = copy_batch(own)
         if has_condition:
             add_erasure(part, id)
-        batch = _release_with(id, part, DECISIONS, msgspec.msgpack.encode(decision))
+        batch = _release_with(id, part, claims, DECISIONS, msgspec.msgpack.encode(decision))
         if not is_large(own):
             add_guides(batch, own, split, id, decision.timestamp)
         results = await self._database.submit_here(batch, is_accepted, decision.timestamp)
@@ -95,23 +128,30 @@ class Participant:
 
     # ---- in the other shards
 
-    async def prepare(self, id: bytes, intent: Intent, deadline: float | None) -> int:
+    async def prepare(self, id: bytes, intent: Intent, claims: Claims, deadline: float | None) -> int:
         """Lock and store a part, raise what the writer would refuse it with, and return a proposed timestamp."""
         part = intent.part
         assert part is not None
         batch = await gil.run(part.is_large, part.batch)
-        taking = await gil.run(part.is_large, partial(_taking_of, id, intent, batch, _further_keys(part)))
+        is_long = part.is_large or len(claims) > limits.GIL_STEP_ITEMS
+        taking = await gil.run(is_long, partial(_taking_of, id, intent, batch, _further_keys(part, claims)))
+        await self._lock_and_try(id, taking, batch, claims, _waiter_for(batch, part, claims), deadline)
+        await gil.run(part.is_large, partial(confirm_extensions, self._database, part))
+        return self._database.next_timestamp()
+
+    async def _lock_and_try(
+        self, id: bytes, taking: Batch, batch: Batch, claims: Claims, waiter: Waiter, deadline: float | None
+    ) -> None:
+        encoded_claims = await gil.run(len(claims) > limits.GIL_STEP_ITEMS, claims.encode)
 
         async def take_and_try() -> None:
             taken = self._notes.take_lock(copy_batch(taking))
             try:
-                await try_batch(self._database, copy_batch(batch), released_lock=id)
+                await try_batch(self._database, copy_batch(batch), id, encoded_claims)
             finally:
                 await taken
 
-        await self._notes.lock_in_turn(take_and_try, _waiter_for(batch, part), deadline)
-        await gil.run(part.is_large, partial(confirm_extensions, self._database, part))
-        return self._database.next_timestamp()
+        await self._notes.lock_in_turn(take_and_try, waiter, deadline)
 
     async def apply(self, id: bytes, timestamp: int, is_late: bool) -> list[bytes] | None:
         """Write a committed part unless that is done, and return its results if they are known.
@@ -124,8 +164,9 @@ class Participant:
         if intent is None or (part := intent.part) is None:
             return self._kept_results(id)
         commands = await gil.run(part.is_large, partial(part.batch, may_be_refused=False))
-        batch = _release_with(id, commands, INTENTS, b"")
-        if is_late or not part.is_large:  # A bulk insert would push the receipts of clients out.
+        batch = _release_with(id, commands, COMMITTED, INTENTS, b"")
+        # A bulk insert would push the receipts of clients out.
+        if part.commands and (is_late or not part.is_large):
             receipts.Receipt(part_receipt_name(self._database.name, id), digest=0).add(batch)
         try:
             results = await self._database.submit_here(batch, timestamp=timestamp)
@@ -155,12 +196,13 @@ def is_large(batch: Batch) -> bool:
     return batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX or len(batch) > limits.GIL_STEP_ITEMS
 
 
-def _waiter_for(batch: Batch, part: Part) -> Waiter:
-    return Waiter(lambda: Lock(batch, more_keys=_further_keys(part)))
+def _waiter_for(batch: Batch, part: Part, claims: Claims) -> Waiter:
+    return Waiter(lambda: Lock(batch, more_keys=_further_keys(part, claims)))
 
 
-def _further_keys(part: Part) -> Iterable[bytes]:
-    """Yield the keys of the documents and contents that the commands read."""
+def _further_keys(part: Part, claims: Claims) -> Iterable[bytes]:
+    """Yield the keys of the unique values that the batch takes, and of the documents and contents that a part reads."""
+    yield from claims.lock_keys()
     yield from part.source_keys()
     yield from (content.digest.hex().encode() for content in part.contents())
 
@@ -180,10 +222,10 @@ def _taking_of(id: bytes, intent: Intent, batch: Batch, further_keys: Iterable[b
 
 
 @with_our_errors
-def _release_with(id: bytes, part: Batch, notes_id: str, body: bytes) -> Batch:
+def _release_with(id: bytes, part: Batch, claims: bytes, notes_id: str, body: bytes) -> Batch:
     """Return a part between the release of its lock and the write of a note. It changes `part`.
 
     The release is added last, because a full batch still takes that.
     """
     write_agreed_note(part, notes_id, id, body)
-    return copy_batch(part, released_lock=id)
+    return copy_batch(part, id, claims)

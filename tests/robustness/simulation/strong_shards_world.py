@@ -36,8 +36,7 @@ AIMED_COMMANDS_SHARE = 0.3
 def draw_plan(seed: int) -> Plan:
     chance = random.Random(f"strong shards/{seed}")
     plan = Plan.draw_strong(chance, COMMANDS)
-    # Unique fields on shards rest on reservations, which these clients do not make.
-    weights = {name: weight for name, weight in plan.weights.items() if name not in ("register", "convert")}
+    weights = {name: weight for name, weight in plan.weights.items() if name != "convert"}
     if not plan.is_operated:
         weights |= {"reshard": 0.3, "move": 0.2}
     shard_count = 3 if plan.is_operated else chance.choice((0, 3, 3, 3))

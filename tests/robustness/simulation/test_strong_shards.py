@@ -14,7 +14,7 @@ from tests.robustness.simulation.strong_shards_world import run
 
 ROOT = Path(__file__).resolve().parents[3]
 ACTS = dict.fromkeys(
-    ("audit", "query", "sum", "put transfer", "patch transfer", "cluster transfer", "claim", "note"), 1
+    ("audit", "query", "sum", "put transfer", "patch transfer", "cluster transfer", "claim", "register", "note"), 1
 )
 PLAIN = replace(
     strong_scenes.PLAIN,

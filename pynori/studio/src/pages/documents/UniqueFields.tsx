@@ -13,45 +13,37 @@ interface Rule {
 }
 
 export function UniqueFields({ database }: { database: string }) {
-  const answer = useAnswer<{ Rules: Rule[]; NeedsReservations: boolean }>({ path: databasePath(database, "unique") });
+  const answer = useAnswer<{ Rules: Rule[] }>({ path: databasePath(database, "unique") });
   return (
     <>
       <Heading title="Unique fields" note="Values that no two documents of a collection may share" />
       <Loaded answer={answer}>
-        {({ Rules: rules, NeedsReservations: needsReservations }) => (
-          <>
-            {rules.length > 0 && needsReservations && (
-              <p class="note warning">
-                Several shards take writes to this database. Only the writes of <code>pynori.open</code> are checked
-                against all of them.
+        {({ Rules: rules }) => (
+          <List
+            label="Unique rules"
+            rows={rules}
+            columns={[
+              {
+                title: "Collection",
+                sort: (rule) => rule.Collection,
+                cell: ({ Collection: collection }) => (
+                  <a href={linkWithin("databases/documents", { collection })}>{collection}</a>
+                ),
+              },
+              {
+                title: "Fields",
+                kind: "wrap",
+                cell: (rule) => <code>{rule.Paths.map((path) => path.join(".")).join(" + ")}</code>,
+              },
+              { title: "Strings", cell: (rule) => (rule.IgnoresCase ? "case-insensitive" : "case-sensitive") },
+            ]}
+          >
+            <Empty title="No field is unique">
+              <p>
+                A program declares one with <code>db.collection(User, unique=["email"])</code>.
               </p>
-            )}
-            <List
-              label="Unique rules"
-              rows={rules}
-              columns={[
-                {
-                  title: "Collection",
-                  sort: (rule) => rule.Collection,
-                  cell: ({ Collection: collection }) => (
-                    <a href={linkWithin("databases/documents", { collection })}>{collection}</a>
-                  ),
-                },
-                {
-                  title: "Fields",
-                  kind: "wrap",
-                  cell: (rule) => <code>{rule.Paths.map((path) => path.join(".")).join(" + ")}</code>,
-                },
-                { title: "Strings", cell: (rule) => (rule.IgnoresCase ? "case-insensitive" : "case-sensitive") },
-              ]}
-            >
-              <Empty title="No field is unique">
-                <p>
-                  A program declares one with <code>db.collection(User, unique=["email"])</code>.
-                </p>
-              </Empty>
-            </List>
-          </>
+            </Empty>
+          </List>
         )}
       </Loaded>
     </>
