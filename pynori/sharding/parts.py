@@ -109,7 +109,8 @@ class Split:
         new_ids_bucket = _bucket_for_new_ids(buckets, rand) if ANY_SHARD in buckets and not is_own else 0
         shards = {shard.number: shard for shard in shard_map.shards}
         own_number = next((shard.number for shard in shard_map.shards if shard.group_id == own_group_id), _NO_SHARD)
-        starts, owners = ([0], [own_number]) if is_own else (shard_map.starts, shard_map.owner_numbers)
+        starts = [0] if is_own else shard_map.starts
+        owners: list[int | None] = [own_number] if is_own else shard_map.owner_numbers
         positions = positions_by_shard(buckets, starts, owners, own_number, new_ids_bucket)
         if None in positions:
             raise shard_map.loss_error()

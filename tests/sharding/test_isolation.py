@@ -234,14 +234,14 @@ def test_merged_queries_of_transactions_run_beside_those_of_another_database(clu
 def test_bulk_writes_and_writes_to_one_shard_keep_a_unique_rule(shared, client, name):
     users = client.collection(name, unique=["email"])
     first, second, third = ids_on_each_shard(shared, name)
-    users.put({"email": "a"}, id=first)
+    users.put({"email": "a"}, id=third)
     users.put({"email": "b"}, id=second)
-    duplicate = put(third, {"email": "a"}, name)
+    duplicate = put(first, {"email": "a"}, name)
     with pytest.raises(Refused, match="must be unique"):
         shared.ask("POST", "/bulk_insert", [duplicate])
     with pytest.raises(Refused, match="must be unique"):
-        Db(shared.url, f"{shared.name}$2").save(duplicate)
-    report = shared.ask("POST", "/import", f"id,email\n{third},a\n".encode(), name="users.csv", collection=name)
+        Db(shared.url, f"{shared.name}$0").save(duplicate)
+    report = shared.ask("POST", "/import", f"id,email\n{first},a\n".encode(), name="users.csv", collection=name)
     assert "must be unique" in str(report["RejectedRows"])
     patching = shared.ask("PATCH", "/queries", {"Query": {"Query": f"from {name} update {{ this.email = 'b' }}"}})
     state = partial(shared.ask, "GET", "/operations/state", id=patching["OperationId"])

@@ -8,11 +8,14 @@ from pynori_core.documents import Batch
 
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import DuplicateValue, UnclaimedValues
+from pynori.sharding.resharding import NotReady
 from pynori.sharding.strong.coordinator import Coordinator
 from pynori.sharding.strong.participant import Participant
 from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster, simulated_logs
 from tests.robustness.simulation.sharded_batches import create
 from tests.sharding.databases import Refused, put
+from tests.sharding.test_division_batches import create as create_unsharded
+from tests.sharding.test_division_batches import divide
 from tests.sharding.test_strong_batches import FAILOVER_S, A, B, C, leftovers, stopping_before
 
 RULE = UniqueRule("Things", (("Code",),))
@@ -150,6 +153,19 @@ def test_values_stay_taken_through_a_split(cluster):
     assert len(cluster.leader.state.sharded.get(NAME).shards) == 4
     assert owner_named_by(db.save, put(ids[2], {"Code": "a"})) == ids[1]
     assert owner_named_by(db.save, put(ids[1], {"Code": "b"})) == ids[0]
+
+
+@pytest.mark.parametrize("factor", [1, 3])
+def test_values_stay_taken_through_a_division(cluster, factor):
+    db = create_unsharded(cluster, factor)
+    ids = [f"things/{number}" for number in range(8)]
+    db.store({id: {"Code": id} for id in ids[:4]})
+    with mock.patch("pynori.sharding.resharding.check_nearly_current", side_effect=NotReady):
+        divide(cluster, db)
+        db.store({id: {"Code": id} for id in ids[4:]})
+        assert owner_named_by(db.save, put("things/new", {"Code": ids[0]})) == ids[0]
+    advance_until(cluster, lambda: cluster.leader.state.sharded.get(NAME).resharding is None)
+    assert [owner_named_by(db.save, put("things/new", {"Code": id})) for id in ids] == ids
 
 
 def test_an_expired_owner_is_deleted_so_that_no_renewal_keeps_its_value(cluster):

@@ -11,7 +11,8 @@ from pynori.http.core.response import Response, json_response
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.isolation import instance_of
-from pynori.sharding.shards import Shards
+from pynori.sharding.shards import Shards, together
+from pynori.sharding.strong.calls import PUBLISH, call_any_member
 
 ENFORCE_CALL: Final = "enforce rule"
 FINISH_CALL: Final = "finish batches"
@@ -31,6 +32,8 @@ async def suspects(request: Request) -> Response:
     rule_name = request.required("rule")
     if (instance := opened.shard.instance) is None:
         return json_response({"Ids": await opened.unique.suspected_duplicates(rule_name)})
+    await instance.shards.network.catch_up()  # The rule may have been declared through another node.
+    await request.server.databases.catch_up(opened.name)
     await instance.shards.retrying(partial(_wait_for_shards, opened, instance.shards, rule_name))
     return json_response({"Ids": None})
 
@@ -41,6 +44,7 @@ async def _wait_for_shards(opened: OpenDatabase, shards: Shards, rule_name: str)
     if rule is None:
         return
     all_shards = shards.map.all_shards()
+    await together(call_any_member(shards, shard, PUBLISH) for shard in all_shards if shard.has_log)
     # After this, the parts that were prepared without the rule are written.
     await shards.call_each(all_shards, ENFORCE_CALL, rule.for_writer()["Id"])
     # A batch that has looked for owners before that has missed them. It is decided after one round, and has been
@@ -53,12 +57,7 @@ def register_calls(server: Server) -> None:
     async def enforce(opened: OpenDatabase, rule_id: int) -> None:
         if all(rule.for_writer()["Id"] != rule_id for rule in opened.unique.rules):
             raise ShardMoved(f"'{opened.name}' on node {server.state.node_tag} does not have the unique rule yet")
-        if (strong := opened.strong) is None:
-            await opened.database.finish_writes()
-        else:  # Any member may write, so all of them have to follow the record.
-            etag = server.state.records.shared(opened.name)["Etag"]
-            await strong.wait_for_record(etag)
-            await strong.member.publish_record(etag)
+        await opened.database.finish_writes()
         await finish_batches(opened)
 
     async def finish_batches(opened: OpenDatabase) -> None:

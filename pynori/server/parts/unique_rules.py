@@ -129,7 +129,7 @@ class DatabaseUniqueRules(Part):
         """Return ids among which are all duplicates under a rule, or None if only a scan can tell."""
         rules = self._enforced or []
         rule = next((rule for rule in rules if rule.name == rule_name), None)
-        if rule is None or self._database.neighbours is not None or not await self._probe(rule, self._unbuilt):
+        if rule is None or not await self._probe(rule, self._unbuilt):
             return None
         with closing(self._database.snapshot()) as snapshot:
             return await asyncio.to_thread(list_suspects, snapshot, rule) if rules is self._enforced else None

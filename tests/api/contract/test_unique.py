@@ -127,3 +127,15 @@ def test_a_rule_learns_that_its_field_holds_times(db: pynori.Database, connect) 
     db.collection(Slot, unique=["at"])
     with pytest.raises(errors.DuplicateValue):
         connect().collection("Slots", unique=["at"]).put({"at": "2026-03-01T08:00:00Z"})
+
+
+def test_an_upsert_under_an_id_in_use_finds_the_owner_as_the_rule_compares(db: pynori.Database) -> None:
+    users = db.collection("Users", unique=[pynori.Unique("login.name", ignore_case=True)])
+    users.put({"login": {"name": "other"}}, id="other")
+    times = ("2020-01-01T12:00:00Z", "2020-01-01T13:00:00+01:00")
+    for stored, given in [("Ada", "aDA"), ("X" * 70_000, "x" * 70_000), times, (1, 1.0)]:
+        owner_id = users.put({"login": {"name": stored}})
+        copy = users["other"]
+        copy["login"] = {"name": given}
+        assert users.upsert(copy, on="login.name") == owner_id
+    assert users["other"]["login"] == {"name": "other"}
