@@ -81,6 +81,7 @@ cdef dict REFUSAL_NAMES = {
     REFUSAL_AFTER_TAKING: "after_taking",
     REFUSAL_OUTDATED: "outdated",
     REFUSAL_UNBUILT: "unbuilt",
+    REFUSAL_UNKNOWN_RULE: "unknown_rule",
     REFUSAL_SPELLING: "spelling",
 }
 
