@@ -607,9 +607,9 @@ class Backend(ABC):
     @abstractmethod
     def delete_index(self, name: str) -> None: ...
 
-    @abstractmethod
     def unique_rules(self) -> list[UniqueRule]:
         """Return the unique rules that are declared now. Every write of the backend keeps their values unique."""
+        return self.catalog().rules
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         """Return ids among which are all duplicates under a rule, or None if the database cannot narrow them down."""

@@ -78,8 +78,8 @@ class Page(ThreadingTCPServer):
         route = unquote(path).removeprefix(f"/databases/{backend.name}")
         if route == "/collections/stats":
             return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}
-        if route == "/unique":
-            return {"Rules": backend.unique_rules(), "NeedsReservations": False}
+        if route == "/catalog":
+            return backend.catalog()
         if route == "/queries":
             asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
             return msgspec.Raw(backend.ask_json(msgspec.json.encode(asked)))

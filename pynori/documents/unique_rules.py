@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Sequence
+import zlib
+from collections.abc import Iterable
 from enum import Enum, auto
 from functools import lru_cache
 from typing import Any, Final
@@ -16,7 +17,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
-from pynori.documents.wire import unique_mark
+from pynori.letters import to_lower
 
 Path = tuple[str, ...]  # the names that lead to a field in a document
 UNIQUE_PREFIX: Final = "Unique/"  # begins the name of a rule
@@ -51,18 +52,11 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
         unusable = r"[^A-Za-z0-9_/-]" if self.is_plain else r"[^A-Za-z0-9_/.-]|\.(?![A-Za-z0-9_])"
         name = re.sub(unusable, "_", spelt)[:_NAME_LENGTH_MAX]
         if name != spelt:
-            name += f"-{unique_mark(spelt)}"
+            name += f"-{zlib.crc32(to_lower(spelt).encode()):08x}"
         return UNIQUE_PREFIX + name + (_IGNORE_CASE if self.ignores_case else "")
 
     def compares_times(self, path: Path) -> bool:
         return self.ignores_case or path in self.time_paths
-
-    def owners_query(self, values: Sequence[Sequence[msgspec.Raw]]) -> dict[str, Any]:
-        """Return the request of a query that finds at least the documents which have one of some values."""
-        positions = range(len(self.paths))
-        condition = " and ".join(f"v{position} in ($v{position})" for position in positions)
-        parameters = {f"v{position}": [value[position] for value in values] for position in positions}
-        return {"Query": f"from index '{self.name}' where {condition}", "QueryParameters": parameters}
 
     def for_writer(self) -> dict[str, Any]:
         """Return the rule as the writer reads and stores it. Its `Id` changes with its meaning. Do not change it."""
@@ -88,22 +82,6 @@ class Suspension(Enum):
     CONVERTING = auto()  # It is about to be strong, so the refusal asks for another attempt.
 
 
-class UniqueState(msgspec.Struct, frozen=True, rename="pascal"):
-    """The response of `GET /unique`."""
-
-    rules: list[UniqueRule]
-    marks: list[str]  # the `unique_mark` of each index whose name is like a declaration's
-    needs_reservations: bool  # No writer sees the documents of all shards, so a client has to reserve values.
-
-
-class PossibleOwners(msgspec.Struct, rename="pascal"):
-    """The response to an `owners_query` of one instance, or to `POST /unique/owners`, which asks all instances."""
-
-    results: list[msgspec.Raw]
-    is_stale: bool = False
-    silent_nodes: list[str] = []
-
-
 class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
     """The body of `POST /bulk_docs/upsert`. The *owner* is the document that has the same value in the `paths`."""
 
@@ -124,15 +102,13 @@ class Upserted(msgspec.Struct, rename="pascal"):
     kept_json: str = ""  # of the `kept_field`, if an owner was replaced
 
 
-def marks_of(index_names: Iterable[str]) -> list[str]:
-    return [unique_mark(name) for name in index_names if name.startswith(UNIQUE_PREFIX)]
-
-
-def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None) -> bytes:
+def encode_rules(rules: Iterable[UniqueRule], suspension: Suspension | None = None, is_shard: bool = False) -> bytes:
     """Return the argument of `DocumentWriter.enforce_unique`."""
     from pynori_core.documents import key_of
 
     flags = {"IsSuspended": True, "IsConverting": suspension is Suspension.CONVERTING} if suspension else {}
+    if is_shard:
+        flags["IsSharded"] = True
     by_collection: dict[str, list[dict[str, Any]]] = {}
     for rule in rules:
         by_collection.setdefault(key_of(rule.collection).decode(), []).append(rule.for_writer() | flags)

@@ -6,13 +6,10 @@ This module does not import the engine.
 from __future__ import annotations
 
 import re
-import zlib
 from collections.abc import Iterable, Sequence
 from typing import Any, Literal, NamedTuple
 
 import msgspec
-
-from pynori.letters import to_lower
 
 QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
@@ -39,9 +36,6 @@ SCAN_PAGE_KEYS = ("scanstart", "scansize")
 # is read, or is ALL_COLLECTIONS.
 REQUIRE_ALL_KEY = "requireall"
 ALL_COLLECTIONS = "@all_docs"
-# The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
-UNIQUE_KEY = "unique"
-WRITER_MARK = "w"  # among those marks: the client needs to know no rule that one writer enforces for all writes
 # The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 MSGPACK = "application/msgpack"
@@ -53,11 +47,6 @@ _ENTRY = re.compile(r":(\d{1,20})-([^\s,|]+)")
 def is_strong_ticket(ticket: str) -> bool:
     """Return whether a ticket, or a request id that is made from it, is valid on all members of a strong database."""
     return f".{STRONG_ISSUER}" in ticket
-
-
-def unique_mark(index_name: str) -> str:
-    """Return the short hash by which a client names a unique index."""
-    return f"{zlib.crc32(to_lower(index_name).encode()):08x}"
 
 
 class SeriesArrays(NamedTuple):

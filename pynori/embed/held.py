@@ -48,7 +48,7 @@ from pynori.documents.catalog import Catalog, CatalogChange
 from pynori.documents.edits import Edit, EditDeclined
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
-from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, encode_rules
+from pynori.documents.unique_rules import Upserted, UpsertRequest, encode_rules
 from pynori.documents.watching import changes_after, needed_after
 from pynori.documents.wire import ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
@@ -557,9 +557,6 @@ class Held(Backend):
 
     def change_catalog(self, change: CatalogChange) -> None:
         self.parts().configure(CATALOG, msgspec.to_builtins(change))
-
-    def unique_rules(self) -> list[UniqueRule]:
-        return self.catalog().rules
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         from pynori.documents.unique_reports import is_built, list_suspects, probe_of

@@ -37,7 +37,7 @@ from pynori.documents.catalog import Catalog, CatalogChange
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest
+from pynori.documents.unique_rules import Upserted, UpsertRequest
 from pynori.documents.wire import ChangePage
 from pynori.embed.abandoned import AbandonedWrite
 from pynori.embed.channel import SOCKET, Channel
@@ -605,9 +605,6 @@ class Joined(Backend):
 
     def change_catalog(self, change: CatalogChange) -> None:
         self._call(type(None), "change_catalog", change)
-
-    def unique_rules(self) -> list[UniqueRule]:
-        return self.catalog().rules
 
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         kind: Any = list[str] | None

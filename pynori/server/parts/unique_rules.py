@@ -3,8 +3,8 @@
 A rule needs one order of writes. So a multi-master database gets no new rule, and one with a rule does not become
 multi-master. If it has both nevertheless, from an upgrade or a restore, it takes no new values until it is converted.
 
-The writer of a shard gets no rules. It sees only some of the documents, and must not refuse its part of a batch that
-the other shards have committed.
+The writer of a shard sees only some of the documents, so it takes a new value only with a claim on it
+(`sharding/strong/claims.py`).
 """
 
 from __future__ import annotations
@@ -13,8 +13,7 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from pynori_core.documents import Batch, key_of, now_ticks
-from pynori_core.writer import CollectionFilter
+from pynori_core.documents import now_ticks
 
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
@@ -23,7 +22,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
-from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of
+from pynori.documents.unique_rules import Suspension, UniqueRule
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
 from pynori.parts import expiration
 from pynori.parts.catalog import catalog_of
@@ -80,27 +79,29 @@ class DatabaseUniqueRules(Part):
         self._state = state
         self._enforced: list[UniqueRule] | None = None
         self._suspension: Suspension | None = None
+        self._is_shard = False
+        self._built: set[UniqueRule] = set()
         self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
 
     def follow(self, record: Record) -> None:
         self.rules = catalog_of(record).rules
-        self.marks = marks_of(rule.name for rule in self.rules)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         self._expires = EXPIRATION in expiration.rules_of(record)
-        enforced = self.rules if self._database.options.buckets is None else []
+        enforced = self.rules
         suspension = None
         if enforced and self._is_replicated:
             suspension = Suspension.CONVERTING if is_wanted(record) else Suspension.MULTI_MASTER
-        if enforced == self._enforced and suspension is self._suspension:
+        if enforced == self._enforced and suspension is self._suspension and is_shard(record) == self._is_shard:
             return
-        self._database.enforce_unique(enforced, suspension)
+        self._is_shard = is_shard(record)
+        self._database.enforce_unique(enforced, suspension, self._is_shard)
         self._suspension = suspension
         self._enforced = enforced
+        self._built.intersection_update(enforced)
         self._unbuilt = {}
-        self._collections = CollectionFilter({key_of(rule.collection) for rule in enforced})
         if enforced:
             self._tasks.start(f"unique rules of {self._database.name}", self._adopt(enforced, self._unbuilt))
 
@@ -108,7 +109,8 @@ class DatabaseUniqueRules(Part):
         """Have the writer build new rules now, so that duplicates and failures are reported without a write."""
         while rules is self._enforced:
             for rule in rules:
-                await self._probe(rule, unbuilt)
+                if rule not in self._built and await self._probe(rule, unbuilt) and rules is self._enforced:
+                    self._built.add(rule)
             if not unbuilt:
                 return
             await asyncio.sleep(_PROBE_INTERVAL_MS / 1_000)
@@ -129,7 +131,7 @@ class DatabaseUniqueRules(Part):
         """Return ids among which are all duplicates under a rule, or None if only a scan can tell."""
         rules = self._enforced or []
         rule = next((rule for rule in rules if rule.name == rule_name), None)
-        if rule is None or self._database.neighbours is not None or not await self._probe(rule, self._unbuilt):
+        if rule is None or not await self._probe(rule, self._unbuilt):
             return None
         with closing(self._database.snapshot()) as snapshot:
             return await asyncio.to_thread(list_suspects, snapshot, rule) if rules is self._enforced else None
@@ -138,18 +140,6 @@ class DatabaseUniqueRules(Part):
     def has_one_writer(self) -> bool:
         """Whether this instance's writer can refuse every write of the database."""
         return not self._is_replicated and self._database.neighbours is None
-
-    @property
-    def needs_reservations(self) -> bool:
-        """Whether clients have to keep values unique, because this instance is a shard."""
-        return self._database.neighbours is not None
-
-    def state(self) -> UniqueState:
-        return UniqueState(self.rules, self.marks, self.needs_reservations)
-
-    def apply_to(self, batch: Batch) -> bool:
-        """Return whether a batch puts a document into a collection whose rules the writer enforces."""
-        return bool(self._enforced) and self._collections.size_bytes(batch) > 0
 
     def problems(self) -> list[Problem]:
         problems = [Problem(f"unique-rule/{rule.name}", text, _UNBUILT_ADVICE) for rule, text in self._unbuilt.items()]
