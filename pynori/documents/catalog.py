@@ -90,16 +90,15 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         return *self.rules, *self.indexes
 
     def stored_form(self, rule: UniqueRule) -> UniqueRule | None:
-        """Return the rule that has the same fields as `rule`, and treats case as it does."""
-        same_fields = (stored for stored in self.rules if stored.paths == rule.paths)
-        return next((stored for stored in same_fields if stored.ignores_case == rule.ignores_case), None)
+        """Return the stored rule that a declaration means, if there is one."""
+        return next((stored for stored in self.rules if stored.is_form_of(rule)), None)
 
     def has(self, declaration: Declaration) -> bool:
         """Return whether adding a declaration would change nothing."""
         if isinstance(declaration, DeclaredIndex):
             return any(index.columns == declaration.columns for index in self.indexes)
         stored = self.stored_form(declaration)
-        return stored is not None and declaration.time_paths <= stored.time_paths
+        return stored is not None and stored.widened_by(declaration) == stored
 
     def after(self, change: CatalogChange) -> CatalogEntry:
         """Return the entry that a change leads to. Raises InvalidArgument."""
@@ -122,9 +121,8 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         )
 
     def _with_rule(self, rule: UniqueRule) -> CatalogEntry:
-        """A stored rule may learn that a field holds timestamps, and never forgets it, so programs undo nothing."""
         if (stored := self.stored_form(rule)) is not None:
-            widened = replace(stored, time_paths=stored.time_paths | rule.time_paths)
+            widened = stored.widened_by(rule)
             if widened == stored:
                 return self
             rules = tuple(widened if other is stored else other for other in self.rules)

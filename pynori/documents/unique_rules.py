@@ -55,6 +55,14 @@ class UniqueRule(msgspec.Struct, frozen=True, rename="pascal", cache_hash=True):
             name += f"-{zlib.crc32(to_lower(spelt).encode()):08x}"
         return UNIQUE_PREFIX + name + (_IGNORE_CASE if self.ignores_case else "")
 
+    def is_form_of(self, other: UniqueRule) -> bool:
+        """Return whether two rules of a collection have the same fields, and treat case alike."""
+        return (self.paths, self.ignores_case) == (other.paths, other.ignores_case)
+
+    def widened_by(self, declared: UniqueRule) -> UniqueRule:
+        """Return this rule with what another form of it knows. It forgets nothing, so programs undo nothing."""
+        return msgspec.structs.replace(self, time_paths=self.time_paths | declared.time_paths)
+
     def compares_times(self, path: Path) -> bool:
         return self.ignores_case or path in self.time_paths
 

@@ -12,6 +12,7 @@ from pynori import errors
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.unique_rules import UpsertRequest
 from pynori.embed.holder import COUNTED
+from tests.api.rules import with_forced_rules
 
 pytestmark = pytest.mark.usefixtures("late_first_sweep")
 
@@ -65,7 +66,7 @@ def history_of(db, kind, seed):
     for number in (0, 1):
         db.put(f"users/{number}", {"email": "a", "badge": number, "id": number if kind is Numbered else None})
     db.put("users/2", {}, collection="Others")
-    users = db.collection(kind, "Users", unique=["email", "badge"])
+    users = with_forced_rules(db, kind, "Users", unique=["email", "badge"])
     for _ in range(120):
         key = rand.randrange(12)
         user = kind(rand.choice([*"abcde", None]), rand.randrange(20), key if kind is Numbered else f"users/{key}")
