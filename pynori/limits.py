@@ -102,7 +102,7 @@ CLOCK_SKEW_MS_MAX: Final = 10_000  # between two nodes; well above what a late m
 CLOCK_JUMP_MS_MAX: Final = 300_000  # a smaller step of the time of day counts as a correction
 # After a larger step that no other node confirms, nothing is deleted by time for this long.
 CLOCK_JUMP_DISTRUST_MS: Final = 3_600_000
-EXPIRED_IDS_MAX: Final = 1_000  # in one request to expire documents, whose batch an event loop builds
+TTL_SWEEP_INTERVAL_MS: Final = 1_000  # between two deletions of expired documents that no call has had to wait for
 TIME_RULE_INTERVAL_MS: Final = 60_000  # between two sweeps, unless the configuration says otherwise
 TIME_RULE_DOCUMENTS_STEP: Final = 256  # read or written between two turns of the event loop
 TIME_RULE_POSITION_ETAGS: Final = 10_000  # a sweep that finds no timestamps stores its position after this many etags

@@ -112,7 +112,7 @@ class AsyncDatabase:
 
     @like(Database.get)
     async def get(self, id: str) -> Document | None:
-        return self.sync.get(id) if self.sync.backend.is_local else await self._calls.read(self.sync.get, id)
+        return self.sync.get(id) if self.sync.backend.reads_at_once() else await self._calls.read(self.sync.get, id)
 
     @like(Database.watch)
     def watch(

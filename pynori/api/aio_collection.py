@@ -87,8 +87,8 @@ class AsyncCollection[T]:
 
     @like(Collection.get)
     async def get(self, id: Key) -> T | None:
-        is_local = self.sync.documents.database.backend.is_local
-        return self.sync.get(id) if is_local else await self._calls.read(self.sync.get, id)
+        is_quick = self.sync.documents.database.backend.reads_at_once()
+        return self.sync.get(id) if is_quick else await self._calls.read(self.sync.get, id)
 
     @like(Collection.get_many)
     async def get_many(self, ids: Iterable[Key]) -> list[T | None]:

@@ -31,7 +31,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.api.values import to_json
 from pynori.api.write_order import WriteOrder
 from pynori.documents.conflict_check import incomplete_for_conflict
-from pynori.documents.wire import ChangePage, ExpiryResult, QueryBody, SeriesArrays
+from pynori.documents.wire import ChangePage, QueryBody, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     DocumentConflict,
@@ -233,9 +233,6 @@ class Operations(Protocol):
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
 
     def configure(self, field: str, value: dict[str, Any]) -> None: ...
-    def expire(self, ids: list[str]) -> ExpiryResult:
-        """Delete those of up to EXPIRED_IDS_MAX documents that have expired by the database's clock."""
-
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         """Check stored documents against a schema. The order and the result are those of the server's route."""
 
@@ -345,6 +342,10 @@ class Backend(ABC):
     def identity(self) -> str:
         """Return what tells this database from another one that its location may lead to later."""
         return self.database_id()
+
+    def reads_at_once(self) -> bool:
+        """Return whether a read by id takes microseconds now. It may have to delete expired documents first."""
+        return False
 
     def trim_memory(self) -> None:  # noqa: B027
         """Write out the changed pages that this process holds, between the transactions of a long series."""

@@ -31,14 +31,8 @@ def write_checked(
     own_guards = transaction.guards or Guards()
     precedence = Precedence(backend, is_nested)
 
-    def end_precedence() -> None:
-        """Let the check delete an expired document, which would wait for this precedence or the caller's."""
-        precedence.end()
-        if own_guards.precedence:
-            backend.end_precedence(own_guards.precedence)
-
     for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-        queries = QueryGuards(backend, options, end_precedence)
+        queries = QueryGuards(backend, options)
         began_ms = _now_ms()
         try:
             check(transaction, queries)

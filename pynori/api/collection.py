@@ -21,7 +21,7 @@ from pynori.api import edits, frameworks, keys, queries
 from pynori.api.backend import Amounts, Command, Transaction, incremented
 from pynori.api.batch import Batch
 from pynori.api.connected import Connected, running_transactions
-from pynori.api.document import METADATA, Document, Members, decode, members_of
+from pynori.api.document import METADATA, Document, Members, decode, members_of, set_ttl
 from pynori.api.documents import Documents
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
 from pynori.api.keys import Key, is_same_id
@@ -49,7 +49,6 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.runtime.time.builtin import import_unfrozen
-from pynori.runtime.time.clock import SystemClock, wire_time
 
 if TYPE_CHECKING:
     from pynori.api.extensions import Attachments, Counters, Revision, TimeSeries
@@ -279,7 +278,7 @@ class Collection[T]:
             id: The key or the id. By default the object's own is used, or a new one is generated.
             expected_change_vector: Write only if the stored document has this change vector.
             batch: Add the write to this batch instead of committing it now.
-            ttl: Delete the document after this duration, or this many seconds. This enables expiration.
+            ttl: Delete the document after this duration, or this many seconds.
 
         Raises:
             DocumentDoesNotFit: The value is not valid for the class, or would not be read back equal.
@@ -323,17 +322,10 @@ class Collection[T]:
         raise AssertionError("the last try returns or raises")
 
     def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
-        """Return the properties to store for a value. With a `ttl`, add `@expires` and enable expiration."""
+        """Return the properties to store for a value. With a `ttl`, add the time at which it expires."""
         members = self.model.members(value)
         if ttl is not None:
-            try:
-                due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=ttl))
-            except TypeError, ValueError, OverflowError:
-                raise InvalidArgument(
-                    f"ttl must be a timedelta or seconds, before the year 10000, got {ttl!r}"
-                ) from None
-            self._database.enable_expiration()
-            members[METADATA] = {**members.get(METADATA, {}), "@expires": wire_time(due)}
+            set_ttl(members.setdefault(METADATA, {}), ttl)
         return members
 
     def _put(
@@ -556,7 +548,7 @@ class Collection[T]:
         if self.model.shapes:
             self.model.read(ReceivedDocument.written(before, incremented(before, amounts)))
         stored = self._database.backend.increment(before.id, self.name, amounts)
-        if stored is None or not self.documents.holds(stored, is_for_write=True):
+        if stored is None or not self.documents.is_in_collection(stored):
             raise self.documents.missing(before.id)
         try:
             return self.model.read(stored)

@@ -1,7 +1,7 @@
 """`Connected` wraps the backend of an open database, and has the logic that is the same for all backends.
 
-That is declaring unique fields, deleting expired documents that are in the way of a write, tracking what the function
-of `Database.transaction` reads (`Running`), and reconnecting after a fork or in another process.
+That is declaring unique fields, tracking what the function of `Database.transaction` reads (`Running`), and
+reconnecting after a fork or in another process.
 """
 
 from __future__ import annotations
@@ -12,34 +12,27 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from pynori.api.backend import Backend, BulkTransaction, Command, Load, Transaction
+from pynori.api.backend import Backend, BulkTransaction, Command, Transaction
 from pynori.api.bindings import Bindings
-from pynori.api.document import is_due
-from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
-from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of, read_answer
+from pynori.api.records import Stored, Written, metadata_of
 from pynori.api.snapshot import ChangeScans
 from pynori.api.unpickling import reconnect
 from pynori.api.write_order import stop_if_cancelled
 from pynori.errors import (
-    ConcurrencyError,
     DuplicateValue,
     Forbidden,
     InvalidArgument,
-    KeyCollision,
-    OperationFailed,
     PynoriError,
 )
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
-from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
     from pynori.api.precedence import Precedence
@@ -47,7 +40,6 @@ if TYPE_CHECKING:
     from pynori.documents.unique_rules import UniqueRule
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
-EXPIRATION_CACHE_MS = 1_000  # for how long reads may still hide documents after expiration was disabled
 NO_SINGLE_VERSION = "missing, then present"  # in place of a change vector; no document has it
 
 # The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
@@ -77,17 +69,11 @@ class Running:
     )
 
     def __init__(
-        self,
-        database: Connected,
-        reads: dict[str, str],
-        queries: QueryGuards,
-        precedence: Precedence,
-        expiries: Expiries,
+        self, database: Connected, reads: dict[str, str], queries: QueryGuards, precedence: Precedence
     ) -> None:
         self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
         self.reads = reads
         self.queries = queries
-        self.expiries = expiries
         self._precedence = precedence
         self.independent_ids: list[str] = []  # what the function has written outside the transaction
         # The id of a document that the function has read, and then overwritten outside the transaction.
@@ -163,9 +149,6 @@ class Connected(Locked):
         self.links: SharedWeakSet[Closable] = SharedWeakSet()
         # The totals that are not counted yet, of the results that the program still holds.
         self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
-        self._expires = False
-        self._expires_until_ms = 0.0  # when `_expires` is looked up again, before it hides a document
-        self.snapshot_delay = timedelta()  # from the beginning of the last count to its first response
         self._use(backend)
         self.closers.callback(_close_all, self.links)
         self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
@@ -265,8 +248,6 @@ class Connected(Locked):
     def write(self, transaction: Transaction) -> Sequence[Written]:
         """Write a transaction, after storing any pending declarations of unique fields and running this program's
         checks.
-
-        If it fails because an expired document has the id of a new one, delete that document and try once more.
         """
         stop_if_cancelled(begins_write=True)
         self.refuse_in_transaction(command.id for command in transaction.commands)
@@ -274,21 +255,15 @@ class Connected(Locked):
             self.declare_for(transaction.commands)
         if self._checks:
             return self._write_checked(transaction)
-        return self._write(transaction)
+        return self.backend.write(transaction)
 
     def _write_checked(self, transaction: Transaction) -> Sequence[Written]:
         from pynori.api.checked_writes import write_checked
 
         is_nested = bool(running_transactions.get())
-        return write_checked(self.backend, self.options, transaction, self.check_defaults, self._write, is_nested)
-
-    def _write(self, transaction: Transaction) -> Sequence[Written]:
-        try:
-            return self.backend.write(transaction)
-        except (ConcurrencyError, KeyCollision) as error:
-            if not self._make_room(transaction.commands, error):
-                raise
-        return self.backend.write(Transaction(transaction.commands, transaction.checks, guards=transaction.guards))
+        return write_checked(
+            self.backend, self.options, transaction, self.check_defaults, self.backend.write, is_nested
+        )
 
     def stage(self, transaction: BulkTransaction) -> None:
         """Call `Backend.stage`, unless this program's checks may yet add guards to the transaction."""
@@ -303,59 +278,7 @@ class Connected(Locked):
             self.declare_for([command])
         if self._checks and self.needs_check(command):
             return self._write_checked(Transaction([command]))[0]
-        try:
-            return self.backend.put(command)
-        except (ConcurrencyError, KeyCollision) as error:
-            if not self._make_room([command], error):
-                raise
         return self.backend.put(command)
-
-    def _make_room(self, commands: Sequence[Command], error: PynoriError) -> bool:
-        """Delete the expired documents whose ids some refused commands need. Return whether there were any."""
-        if not isinstance(error, KeyCollision):
-            commands = [command for command in commands if command.expected == ""]
-        new_ids = (command.id for command in commands if not command.is_generated)
-        if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
-            return False
-        texts = read_answer(self.backend.ask_latest(Load(ids))).results
-        return bool(self.sweep(*(ReceivedDocument.of(text) for text in texts if len(text) > len(b"null"))))
-
-    def expiries(self) -> Expiries | None:
-        """Return those of the transaction whose function the caller is inside, or None."""
-        running = self.running_transaction()
-        return None if running is None else running.expiries
-
-    def has_expired(self, stored: Stored, expiries: Expiries | None = None) -> bool:
-        """Return whether a read hides a document. A write needs `confirm_expired`.
-
-        `expiries` are those of the transaction that asks, which may do so from another thread.
-        """
-        if (text := stored.json).find(b'"@expires"') < 0:
-            return False
-        expiries = expiries or self.expiries()
-        has_expired = is_due(text, None if expiries is None else expiries.now) and self._still_expires()
-        if has_expired and expiries is not None:
-            expiries.note(stored.id)
-        return has_expired
-
-    def confirm_expired(self, ids: Sequence[str]) -> set[str]:
-        """Return those of some hidden documents that a write may take for gone, once the database has deleted them."""
-        return self._without_kept(ids, expire(self.backend, ids).kept)
-
-    def sweep(self, *versions: Stored) -> set[str]:
-        """Delete those of some documents that have expired, and return their ids.
-
-        A new document with such an id then does not inherit the attachments and other extensions.
-        """
-        if not (due := list(filter(self.has_expired, versions))):
-            return set()
-        kept = delete_expired(self.backend, due)
-        return self._without_kept([stored.id for stored in due], [stored.id for stored in kept])
-
-    def _without_kept(self, ids: Sequence[str], kept_ids: Sequence[str]) -> set[str]:
-        if kept_ids:
-            self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
-        return set(ids).difference(kept_ids)
 
     def check_defaults(self, transaction: Transaction, guards: QueryGuards) -> None:
         """Run the checks that `note_check` has added. Raises DuplicateValue."""
@@ -489,32 +412,6 @@ class Connected(Locked):
         """Return the unique rules of a collection, whichever program has declared them."""
         self.declare(collection)
         return [rule for rule in self.backend.unique_rules() if folded(rule.collection) == folded(collection)]
-
-    @property
-    def is_known_to_expire(self) -> bool:
-        return self._expires
-
-    def expires(self) -> bool:
-        """Return whether expiration is enabled. Only a positive result is cached."""
-        return self._expires or self._look_up_expiration()
-
-    def _still_expires(self) -> bool:
-        with self._lock:
-            is_recent = SystemClock().monotonic_ms() < self._expires_until_ms
-        return (self._expires and is_recent) or self._look_up_expiration()
-
-    def _look_up_expiration(self) -> bool:
-        is_enabled = is_expiration_enabled(self.backend)
-        with self._lock:
-            self._expires_until_ms = SystemClock().monotonic_ms() + EXPIRATION_CACHE_MS
-        self._expires = is_enabled
-        return is_enabled
-
-    def enable_expiration(self) -> None:
-        if not self.expires():
-            if self.backend.operations.configuration("Expiration") is not None and not self.expires():
-                raise OperationFailed("ttl needs expiration, which is disabled in this database. Enable it first.")
-            self.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 1})
 
 
 _in_use: SharedWeakSet[Connected] = SharedWeakSet()

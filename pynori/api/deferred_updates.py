@@ -66,11 +66,7 @@ class DeferredUpdates:
         updated = []
         for key, target in self.targets.items():
             stored = latest.get(key)
-            if (
-                stored is None
-                or not is_same_id(target.id, stored)
-                or not target.collection.holds(stored, is_for_write=True)
-            ):
+            if stored is None or not is_same_id(target.id, stored) or not target.collection.is_in_collection(stored):
                 raise target.collection.missing(target.id)
             tracked = Tracked(stored.id, target.collection.model.read(stored), target.collection, stored)
             _apply(target, tracked)

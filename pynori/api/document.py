@@ -10,15 +10,16 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pynori.api.names import folded
 from pynori.api.spellings import has_inexact_floats, source_of, with_stored_numbers
-from pynori.api.values import moment_of, to_json
+from pynori.api.values import to_json
 from pynori.errors import InvalidArgument, InvalidJson
-from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 if TYPE_CHECKING:
     from pynori.api.records import Stored, Written
@@ -27,8 +28,10 @@ METADATA = "@metadata"
 # Properties of the metadata that a Document has as attributes. The database sets them itself.
 OWN_METADATA = ("@id", "@change-vector", "@last-modified")
 WRITE_ID = "@write-id"  # A property of the metadata by which a client recognizes its own write after a lost response.
+EXPIRY = ("@expires", "@ttl")  # With the second, a document expires whatever the database's configuration says.
+_EXPIRY_OWNER = "@expiry-of"  # the id and the collection of the document whose expiry a put carries
 # Metadata that belongs to one read or write, and is dropped when the document is stored again.
-OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")
+OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial", _EXPIRY_OWNER)
 _NOT_IN_METADATA = (*OWN_METADATA, WRITE_ID)
 ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text
@@ -195,10 +198,37 @@ def stored_members(text: bytes) -> tuple[Members, Members]:
     return members, _without(members_of(members.pop(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
 
 
-def is_due(text: bytes, now: datetime | None = None) -> bool:
-    """Return whether the time in a stored document's `@expires` has come."""
-    moment = moment_of(own_metadata(text).get("@expires"))
-    return moment is not None and moment <= (now or SystemClock().now())
+def set_ttl(metadata: dict[str, Any], ttl: timedelta | float | None) -> None:
+    """Make a document expire after a duration or some seconds, or never. Raises InvalidArgument."""
+    for name in (*EXPIRY, _EXPIRY_OWNER):
+        metadata.pop(name, None)
+    if ttl is None:
+        return
+    try:
+        due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=ttl))
+    except TypeError, ValueError, OverflowError:
+        raise InvalidArgument(f"ttl must be a timedelta or seconds, before the year 10000, got {ttl!r}") from None
+    metadata.update({"@expires": wire_time(due), "@ttl": True})
+
+
+def carried_metadata(document: Document) -> dict[str, Any]:
+    """Return a copy of the metadata for a put. If its expiry is the one that was read, it notes whose that is."""
+    metadata = dict(document.metadata)
+    if "@expires" not in metadata or not document.id:
+        return metadata
+    stored = decode(members_of(getattr(document, "_source", b"{}")).get(METADATA, b"{}"))
+    if not stored or stored.get("@expires") == metadata["@expires"]:
+        metadata[_EXPIRY_OWNER] = [stored.get("@id", document.id), stored.get("@collection", document.collection)]
+    return metadata
+
+
+def metadata_for(carried: dict[str, Any], id: str | None, collection: str | None) -> dict[str, Any]:
+    """Return what to store of `carried_metadata`. A copy does not expire with its original. None means the same."""
+    if _EXPIRY_OWNER not in carried:
+        return carried
+    pairs = zip((id, collection), carried[_EXPIRY_OWNER], strict=True)
+    is_copy = any(given is not None and folded(given) != folded(own) for given, own in pairs)
+    return _without(carried, (_EXPIRY_OWNER, *(EXPIRY if is_copy else ())))
 
 
 def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:

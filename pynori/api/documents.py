@@ -1,7 +1,7 @@
 """The internal interface to the documents of one collection, which `Collection`, sessions and selections share.
 
 It resolves keys to ids, reads documents by key or by query, and has the one implementation of `update`. It hides the
-documents of other collections, and those that have expired but are not deleted yet.
+documents of other collections.
 
 `keys.py` says which ids a key may name, and what a *bare id* is.
 """
@@ -18,7 +18,7 @@ from pynori.api import edits, keys, queries
 from pynori.api.backend import Command, Edited, Load
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
-from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
+from pynori.api.document import METADATA, Document, Members, body_of, members_of, metadata_for, stored_members
 from pynori.api.edit_types import NeedsClient
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
@@ -36,7 +36,6 @@ from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
-    from pynori.api.expiries import Expiries
     from pynori.api.querying.assignments import Assignments
     from pynori.api.querying.paths import FieldPath
     from pynori.api.records import Stored, Written
@@ -46,8 +45,6 @@ Change = Callable[[Any], object]
 
 class Documents[T]:
     """The documents of the collection `name`. The name "" stands for all collections, whose keys are ids."""
-
-    expiries: Expiries | None = None  # set for the session of a transaction
 
     def __init__(self, database: Connected, name: str, model: Model[T]) -> None:
         self.database = database
@@ -63,15 +60,6 @@ class Documents[T]:
         from pynori.api.querying.paths import FieldPath
 
         return FieldPath(self.model.kind, self.prefix, self.model.kind)
-
-    def with_expiries(self, expiries: Expiries | None) -> Documents[T]:
-        """Return these documents as a transaction sees them."""
-        if expiries is None:
-            return self
-        view: Documents[T] = object.__new__(Documents)  # `copy` takes several times as long
-        vars(view).update(vars(self))
-        view.expiries = expiries
-        return view
 
     # ---- ids
 
@@ -92,7 +80,7 @@ class Documents[T]:
         database = self.database
         if database.backend.is_local and not any(map(database.read, ids)):
             return self.id_of(key)
-        return self._id_among(key, self._load(ids, is_for_write, is_for_write))
+        return self._id_among(key, self._load(ids, is_for_write))
 
     def _id_among(self, key: Key, versions: Mapping[str, Stored]) -> str:
         """Return the id under which to write a key, given the collection's documents by their folded ids."""
@@ -111,9 +99,9 @@ class Documents[T]:
         bare_ids = [keys.bare_id_of(self.prefix, key) for key in given_keys]
         pairs = [(key, bare_id) for key, bare_id in zip(given_keys, bare_ids, strict=True) if bare_id]
         if not reads_all:
-            used = self._read_unless_expired([bare_id for _, bare_id in pairs])
+            used = self._read_any([bare_id for _, bare_id in pairs])
             pairs = [(key, bare_id) for key, bare_id in pairs if folded(bare_id) in used]
-        used = self._read_unless_expired([id for key, _ in pairs for id in self.ids_for(key)])
+        used = self._read_any([id for key, _ in pairs for id in self.ids_for(key)])
         own = {id: stored for id, stored in used.items() if self.is_in_collection(stored)}
         ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
         checks = {}
@@ -123,18 +111,14 @@ class Documents[T]:
                 checks[other_id] = ""
         return ids, checks
 
-    def _read_unless_expired(self, ids: Sequence[str]) -> dict[str, Stored]:
-        """Read documents of any collection, by folded id. Delete the expired ones of this collection instead."""
+    def _read_any(self, ids: Sequence[str]) -> dict[str, Stored]:
+        """Read documents of any collection, by folded id."""
         backend = self.database.backend
         if backend.is_local or not ids:
             versions = map(self.database.read, ids)
         else:
             versions = map(received, read_answer(backend.ask_latest(_load_of(ids))).results)
-        return {folded(stored.id): stored for stored in versions if stored is not None and not self.sweep(stored)}
-
-    def sweep(self, stored: Stored) -> bool:
-        """Delete a document of this collection if it has expired, so that a write can check that its id is free."""
-        return self.is_in_collection(stored) and bool(self.database.sweep(stored))
+        return {folded(stored.id): stored for stored in versions if stored is not None}
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """Return the id under which to store a value. If it ends with a slash, a number has yet to be generated."""
@@ -168,48 +152,23 @@ class Documents[T]:
 
     # ---- reads
 
-    def holds(self, stored: Stored, is_for_write: bool = False) -> bool:
-        """Return whether a stored document belongs to this collection and has not expired, by `settle_expiry`."""
-        if not self.is_in_collection(stored):
-            return False
-        return not (self.settle_expiry([stored], is_for_write) if is_for_write else self.has_expired(stored))
-
     def is_in_collection(self, stored: Stored) -> bool:
         return stored.collection == self.name or not self.name or folded(stored.collection) == folded(self.name)
 
-    def settle_expiry(
-        self, versions: Iterable[Stored], is_for_write: bool, before_deletion: Callable[[], None] | None = None
-    ) -> set[str]:
-        """Return the ids of those documents that count as gone.
-
-        For a write, the database deletes them now. For a transaction, it does before the commit (`expiries.py`).
-        """
-        ids = [stored.id for stored in versions if self.has_expired(stored)]
-        if ids and is_for_write and self.expiries is None and not self.database.is_in_transaction():
-            if before_deletion is not None:
-                before_deletion()
-            return self.database.confirm_expired(ids)
-        return set(ids)
-
-    def has_expired(self, stored: Stored) -> bool:
-        return self.database.has_expired(stored, self.expiries)
-
-    def find(self, key: Key, is_latest: bool = False, is_for_write: bool = False) -> Stored | None:
+    def find(self, key: Key, is_latest: bool = False) -> Stored | None:
         """Return the document of this collection that a key names, or None. `is_latest` bypasses caches."""
         database = self.database
         ids = (key,) if type(key) is str and key.startswith(self.prefix) else ids_for(self.prefix, key)
         read = database.backend.read_latest if is_latest else database.read
         if len(ids) > 1 and not database.backend.is_local:
             if self._is_loaded_at_once(key):
-                return _first_named(ids, self._load(ids, is_latest, is_for_write))
+                return _first_named(ids, self._load(ids, is_latest))
             read = _once_for_all_spellings(read)
         for id in ids:
             stored = read(id)
             if stored is None or not (stored.id == id or is_same_id(id, stored)):
                 continue
-            # find() is faster than `in`, which first tries to take its operand for an integer.
-            is_usual = stored.collection == self.name and stored.json.find(b'"@expires"') < 0
-            if is_usual or self.holds(stored, is_for_write):
+            if stored.collection == self.name or self.is_in_collection(stored):
                 return stored
         return None
 
@@ -233,8 +192,9 @@ class Documents[T]:
                 continue
             for id in (ids := self.ids_for(key)):
                 other = self.database.backend.read_latest(id)
-                # It may have expired, be in another collection, or have another spelling.
-                is_new = other is not None and _first_named(ids, {folded(id): other}) is not None and self.holds(other)
+                # It may be in another collection, or have another spelling.
+                is_named = other is not None and _first_named(ids, {folded(id): other}) is not None
+                is_new = other is not None and is_named and self.is_in_collection(other)
                 running.note_outside(id, "" if other is None or is_new else other.change_vector)
 
     def guard_included(self, included: Mapping[str, msgspec.Raw]) -> None:
@@ -245,7 +205,7 @@ class Documents[T]:
 
     def required(self, key: Key) -> Stored:
         """Return the latest version of the document that a key names. Raises DocumentDoesNotExist."""
-        stored = self.find(key, is_latest=True, is_for_write=True)
+        stored = self.find(key, is_latest=True)
         if stored is None:
             raise self.missing(key)
         return stored
@@ -259,16 +219,15 @@ class Documents[T]:
         """
         if not (ids_by_key := list(map(self.ids_for, given_keys))):
             return []
-        versions = self._load([id for ids in ids_by_key for id in ids], is_for_write, is_for_write)
+        versions = self._load([id for ids in ids_by_key for id in ids], is_for_write)
         return [_first_named(ids, versions) for ids in ids_by_key]
 
-    def _load(self, ids: Sequence[str], is_latest: bool, is_for_write: bool) -> dict[str, Stored]:
+    def _load(self, ids: Sequence[str], is_latest: bool) -> dict[str, Stored]:
         """Return the documents of this collection that have some ids in any spelling, by their folded ids."""
         backend = self.database.backend
         text = backend.ask_latest(_load_of(ids)) if is_latest else backend.ask([_load_of(ids)])[0]
-        versions = list(filter(self.is_in_collection, filter(None, map(received, read_answer(text).results))))
-        expired_ids = self.settle_expiry(versions, is_for_write)
-        return {folded(stored.id): stored for stored in versions if stored.id not in expired_ids}
+        versions = filter(self.is_in_collection, filter(None, map(received, read_answer(text).results)))
+        return {folded(stored.id): stored for stored in versions}
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
         """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""
@@ -320,6 +279,8 @@ class Documents[T]:
             members = members_of(members)
         stop_if_cancelled(begins_write=False)
         self.note_id(value, members, id)
+        if METADATA in members:
+            members = members | {METADATA: metadata_for(members[METADATA], id, self.name)}
         return body_of(members, self.name)
 
     def note_id(self, value: Any, members: Members, id: str) -> None:

@@ -34,6 +34,7 @@ from pynori.api.document import (
     as_stored,
     bodies_of,
     body_of,
+    carried_metadata,
     decode,
     members_of,
     unwritable,
@@ -190,7 +191,7 @@ class Model[T]:
         """Return the properties to store for a value, with its metadata as a dict. Raises InvalidArgument."""
         members = self.dump(value if self.shapes else as_stored(value))
         if isinstance(value, Document):
-            members[METADATA] = dict(value.metadata)
+            members[METADATA] = carried_metadata(value)
         elif METADATA in members:
             members[METADATA] = msgspec.json.decode(members[METADATA])
             if not isinstance(members[METADATA], dict):
@@ -580,7 +581,7 @@ class ClassModel(Model[T]):
         if result is value or not isinstance(value, Document):
             return result
         document = Document(result)
-        document.metadata = value.metadata
+        document.metadata = carried_metadata(value)
         return document
 
     def usual_text(self, value: Any) -> bytes | None:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from pynori.api.backend import Backend, Operations, Transaction
 from pynori.api.records import ReceivedResult
 from pynori.api.unique import stored_form
-from pynori.documents.wire import ExpiryResult
 from pynori.errors import ReadOnly
 
 if TYPE_CHECKING:
@@ -66,7 +65,3 @@ class _ReadOnlyOperations:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._operations, name) if name in _READING_OPERATIONS else self._refuse
-
-    def expire(self, ids: list[str]) -> ExpiryResult:
-        """Delete nothing, and leave it to the caller's clock which documents have expired."""
-        return ExpiryResult([], None)

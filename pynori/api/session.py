@@ -31,7 +31,6 @@ from pynori.api.connected import Connected, note_version, running_transactions
 from pynori.api.deferred_updates import DeferredUpdates, Update
 from pynori.api.document import Document
 from pynori.api.documents import Documents
-from pynori.api.expiries import Expiries
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.inline import NeedsThread, run_inline
@@ -94,7 +93,6 @@ class Session:
         requests_max: int | None,
         query_guards: QueryGuards | None = None,
         precedence: Precedence | None = None,
-        expiries: Expiries | None = None,
     ) -> None:
         self.hooks = hooks
         self.requests = 0
@@ -109,7 +107,6 @@ class Session:
         self._waiting: list[tuple[Question, list[Response]]] = []
         self._deferred = DeferredUpdates(database)
         self._query_guards = query_guards
-        self._expiries = expiries
         self._guards_reads = query_guards is not None
         self._precedence = precedence  # of a transaction, whose attempts share it
         # For a transaction: the change vector at each document's first read, or "" if it did not exist.
@@ -222,7 +219,7 @@ class Session:
         self._begin_request()
         stored = self._database.backend.read_latest(tracked.id)
         self._note({folded(tracked.id): stored})
-        if stored is None or not is_same_id(tracked.id, stored) or not collection.holds(stored):
+        if stored is None or not is_same_id(tracked.id, stored) or not collection.is_in_collection(stored):
             raise collection.missing(tracked.id)
         with self._undo_log.record(value):
             replace_state(value, collection.model.read(stored))
@@ -235,7 +232,7 @@ class Session:
         collection = kind if isinstance(kind, Collection) else collection_of(self._database, kind)
         if not isinstance(kind, (Collection, str)):
             self._database.bindings.warn_if_bound_elsewhere(collection.name)
-        return collection.documents.with_expiries(self._expiries)
+        return collection.documents
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         """Queue a load of the keys that the session does not know yet, and return a function that gives all their
@@ -328,9 +325,9 @@ class Session:
                 return value
         return None
 
-    def _object_at(self, collection: Documents[Any], key: str, is_match: bool = False) -> Any:
+    def _object_at(self, collection: Documents[Any], key: str) -> Any:
         """Return the session's object for a lower-case id in a collection, or None. A loaded document is tracked from
-        now on. The match of a selection has been judged already, and must not expire in the middle of that call.
+        now on.
         """
         if (tracked := self._tracked.get(key)) is not None:
             if folded(tracked.collection.name) != folded(collection.name):
@@ -340,8 +337,6 @@ class Session:
             return tracked.value
         stored = self._known.get(key)
         if stored is None or self._is_deleted(stored) or not collection.is_in_collection(stored):
-            return None
-        if not is_match and collection.has_expired(stored):
             return None
         tracked = Tracked(stored.id, collection.model.read(stored), collection, stored)
         self._deferred.move_into(tracked)
@@ -413,13 +408,13 @@ class Session:
             if version.id and version.change_vector:
                 self._guard_read(version.id, version.change_vector)
 
-    def _found(self, collection: Documents[Any], stored: Stored, is_match: bool = False) -> Any:
+    def _found(self, collection: Documents[Any], stored: Stored) -> Any:
         """Note a document that a query has returned, and return the session's object for it, if it has one.
 
         If it has none, because it has deleted the document for example, an untracked object is returned.
         """
         self._note({folded(stored.id): stored})
-        tracked = self._object_at(collection, folded(stored.id), is_match)
+        tracked = self._object_at(collection, folded(stored.id))
         return collection.model.read(stored) if tracked is None else tracked
 
     def _related(self, kind: type[Any], stored: Stored) -> Any:
@@ -526,10 +521,7 @@ class Session:
             tracked.is_generated = True
         elif key in self._known and key not in self._deleted:
             stored = self._known[key]
-            tracked.expected = "" if stored is None or documents.has_expired(stored) else stored.change_vector
-        elif self._first_read.get(key) and key not in self._deleted:  # The transaction has read it without the session.
-            stored = self._database.backend.read_latest(whole_id)
-            tracked.expected = "" if stored is not None and documents.has_expired(stored) else None
+            tracked.expected = "" if stored is None else stored.change_vector
         return whole_id
 
     def _is_tracked(self, id: str) -> bool:
@@ -543,11 +535,9 @@ class Session:
             raise number_taken(tracked.id)
 
     def _require_own_spelling(self, documents: Documents[Any], id: str) -> None:
-        """Raise KeyCollision if the session has an object, or has read a live document, under another spelling."""
+        """Raise KeyCollision if the session has an object, or has read a document, under another spelling."""
         if other_id := self._other_spelling(id):
-            stored = self._known.get(folded(id))
-            if self._is_tracked(id) or stored is None or not documents.has_expired(stored):
-                raise collision(other_id)
+            raise collision(other_id)
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
@@ -795,7 +785,7 @@ class _Scope:
         self._session._warn_if_ended()
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
-        return self._session._found(documents, stored, is_match=True)
+        return self._session._found(documents, stored)
 
     def related(self, kind: type[Any], stored: Stored) -> Any:
         return self._session._related(kind, stored)

@@ -7,6 +7,7 @@ it when it ends.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol, Self, TypeVar
 
@@ -140,6 +141,7 @@ class _Database(Protocol):
     """The members of `Connected` that a scan of changes uses."""
 
     backend: Any
+    options: Any
     change_scans: ChangeScans
 
 
@@ -162,12 +164,17 @@ class ChangeScans:
         if since and max(since, began_etag) < database.backend.last_purged_etag():
             scan.close()
             raise PositionTooOld(f"deletions after etag {since} have been purged. Read everything again, with since=0.")
-        if limit is None or began_etag <= since:
+        # A reader's own deletions of expired documents have later etags, which the folder will give to other changes.
+        last_etag = database.backend.last_etag() if database.options.read_only else math.inf
+        left_count = math.inf if limit is None or began_etag <= since else limit
+        if left_count == last_etag == math.inf:
             return scan.keeping(database)
-        left_count = limit
 
         def note_end(item: Any) -> Any:
             nonlocal left_count
+            if item.etag > last_etag:
+                scan.close()
+                raise StopIteration
             left_count -= 1
             if not left_count:
                 self._began.put(item.etag, began_etag)

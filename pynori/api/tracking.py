@@ -16,7 +16,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from pynori.api.backend import Command
-from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
+from pynori.api.document import (
+    METADATA,
+    Document,
+    Members,
+    body_of,
+    carried_metadata,
+    decode,
+    members_of,
+    own_metadata,
+    stored_members,
+)
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
 from pynori.api.increments import add_amounts, decode_exactly, has_long_number
@@ -143,7 +153,9 @@ class Tracked:
     def _command(self) -> Command:
         model = self.collection.model
         if self._saved is None:
-            body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
+            is_own = isinstance(self.value, Document) and self.metadata is self.value.metadata
+            carried = carried_metadata(self.value) if is_own else self.metadata
+            body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: carried}, self.id)
             return Command(self.id, body, self.expected, is_generated=self.is_generated)
         members = self._members()
         metadata = self._stored_metadata

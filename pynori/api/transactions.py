@@ -20,7 +20,6 @@ from typing import TypeVar
 from pynori import limits
 from pynori.api.backend import pause_ms
 from pynori.api.connected import Connected, Running, running_transactions
-from pynori.api.expiries import Expiries, expire
 from pynori.api.hooks import Hooks
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
@@ -38,10 +37,8 @@ from pynori.errors import (
     SchemaViolation,
 )
 from pynori.runtime.time.clock import SystemClock
-from pynori.runtime.time.timestamps import parse_timestamp
 
 T = TypeVar("T")
-ATTEMPTS_IN_REAL_TIME = 3  # The later ones all judge expiry by one time (`expiries.py`).
 # A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
 OWN_CONFLICTS_MAX = 10
 OWN_WRITES_EXAMINED_MAX = 16  # each may take a request
@@ -67,23 +64,16 @@ class Attempt:
     """One run of the function of a transaction."""
 
     def __init__(
-        self,
-        database: Connected,
-        hooks: Hooks,
-        number: int,
-        own_conflicts: int,
-        precedence: Precedence,
-        expiries: Expiries,
+        self, database: Connected, hooks: Hooks, number: int, own_conflicts: int, precedence: Precedence
     ) -> None:
         queries = QueryGuards(database.backend, database.options)
-        self.session = Session(database, hooks.copy(), None, queries, precedence, expiries)
+        self.session = Session(database, hooks.copy(), None, queries, precedence)
         self.precedence = precedence
-        self.next_time = expiries.now  # by which the next attempt judges expiry, or None for the client's clock
         self._database = database
         self._number = number
         self._may_be_stored = False  # Its save has begun, and has not been refused.
         self._earlier_own_conflicts = own_conflicts
-        self._running = Running(database, self.session._first_read, queries, precedence, expiries)
+        self._running = Running(database, self.session._first_read, queries, precedence)
 
     @property
     def pause_ms(self) -> float:
@@ -148,7 +138,6 @@ class Attempt:
             self._database.note_independent_write(changes)  # A commit with queries may wait like a write.
         self.session._make_room_for_writes()
         try:
-            self._confirm_expiries()
             self._save()
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
@@ -174,18 +163,6 @@ class Attempt:
         if not self._may_be_stored:
             self.session._undo_log.undo()
 
-    def _confirm_expiries(self) -> None:
-        """Have the database delete what the attempt has taken for expired. Raise ConcurrencyError if it keeps any."""
-        if not (ids := self._running.expiries.take_ids()):
-            return
-        # The deletions would wait for the precedence of this transaction, or of one around it.
-        self.precedence.end()
-        self._database.note_independent_write(())
-        kept_ids, database_time = expire(self._database.backend, ids)
-        if kept_ids and database_time:
-            self.next_time = min(parse_timestamp(database_time), self.next_time or SystemClock().now())
-            raise ConcurrencyError(f"document '{kept_ids[0]}' has not expired", document_id=kept_ids[0])
-
     def has_read_consistently(self, error: Exception) -> bool:
         """After the function has raised `error`, return whether all that it read is still unchanged.
 
@@ -193,7 +170,6 @@ class Attempt:
         run again. On the last attempt, ConcurrencyError is raised instead.
         """
         try:
-            self._confirm_expiries()
             self.session._make_room_for_writes()
             self.session._check_reads()
         except ConcurrencyError as conflict:
@@ -209,12 +185,7 @@ def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
     """Yield a new attempt for each try of a transaction. The caller stops when one has committed."""
     own_conflicts = 0
     precedence = Precedence(database.backend, bool(running_transactions.get()))
-    surrounding = [running for running in running_transactions.get() if database.is_same(running.database)]
-    now = surrounding[-1].expiries.now if surrounding else None
     for number in range(limits.UPDATE_TRIES_MAX):
-        if now is None and number == ATTEMPTS_IN_REAL_TIME:
-            now = SystemClock().now()
-        attempt = Attempt(database, hooks, number, own_conflicts, precedence, Expiries(now))
+        attempt = Attempt(database, hooks, number, own_conflicts, precedence)
         yield attempt
         own_conflicts = attempt.own_conflicts
-        now = attempt.next_time

@@ -152,8 +152,6 @@ def find_duplicates(documents: Documents[Any]) -> list[Duplicates]:
     needs_class = [reading_check(documents, rule) is not None for rule in rules]
     with closing(_read_suspects(documents, rules, any(needs_class))) as suspects:
         for stored in suspects:
-            if database.has_expired(stored):
-                continue
             id = stored.id
             as_stored = members_of(stored.json)
             as_read = _as_read(documents, stored) if any(needs_class) else as_stored
@@ -205,4 +203,4 @@ def _read_suspects(documents: Documents[Any], rules: list[UniqueRule], needs_cla
     ids = list(dict.fromkeys(chain.from_iterable(filter(None, ids_by_rule))))
     for start in range(0, len(ids), _LOAD_IDS_MAX):
         (response,) = backend.ask([Load(tuple(ids[start : start + _LOAD_IDS_MAX]))])
-        yield from filter(documents.holds, filter(None, map(received, read_answer(response).results)))
+        yield from filter(documents.is_in_collection, filter(None, map(received, read_answer(response).results)))

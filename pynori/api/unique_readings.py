@@ -271,4 +271,4 @@ def _stored_by_id(everything: Matching[Any], versions: Sequence[Stored]) -> dict
     """Return the documents that some puts replace, by lower-case id. Unlike a load, this query is guarded."""
     ids = [version.id for version in versions if _is_whole(version.id)]
     rows = everything.rows_in(Clause("id() in ({})", (ids,))) if ids else []
-    return {folded(row.stored.id): row.stored for row in rows if everything.documents.holds(row.stored)}
+    return {folded(row.stored.id): row.stored for row in rows if everything.documents.is_in_collection(row.stored)}

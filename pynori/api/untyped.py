@@ -5,7 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pynori.api.document import METADATA, OF_ONE_READ, Document, Members, as_stored, decode, members_of, unwritable
+from pynori.api.document import (
+    METADATA,
+    OF_ONE_READ,
+    Document,
+    Members,
+    as_stored,
+    carried_metadata,
+    decode,
+    members_of,
+    metadata_for,
+    unwritable,
+)
 from pynori.api.mapping import history
 from pynori.api.names import collection_of_id, plural
 from pynori.api.values import to_json
@@ -60,7 +71,8 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
         if body is None:
             raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
         if isinstance(value, Document) and value.metadata:
-            body[METADATA] = {name: part for name, part in value.metadata.items() if name not in OF_ONE_READ}
+            carried = metadata_for(carried_metadata(value), id, collection)
+            body[METADATA] = {name: part for name, part in carried.items() if name not in OF_ONE_READ}
         metadata = body.get(METADATA) or {}
         is_unnamed = collection is None and "@collection" not in metadata
         if is_unnamed and id is not None:

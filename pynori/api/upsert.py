@@ -106,7 +106,7 @@ class Upsert:
             stored = self._database.backend.read_latest(id)
         except DocumentConflict:  # The put resolves it.
             return put(None)
-        if stored is None or documents.sweep(stored) or not is_same_id(id, stored):
+        if stored is None or not is_same_id(id, stored):
             return put("")
         # The put itself refuses a document of another collection.
         if not documents.is_in_collection(stored) or self._has_value(stored):
@@ -154,8 +154,6 @@ class Upsert:
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
         id = duplicate.document_id
         owner = self._database.backend.read_latest(id)
-        if owner is not None and self._database.sweep(owner):
-            raise ConcurrencyError(f"document '{id}' has expired")
         version = {id: "" if owner is None else owner.change_vector}
         owner_members = {} if owner is None else members_of(owner.json)
         if not are_alike(self._rule, owner_members, self._members):
@@ -178,7 +176,7 @@ class Upsert:
         body = msgspec.json.encode({**query, **queries.waiting(self._database.backend.timeout_ms)})
         candidates = map(ReceivedDocument.of, read_answer(self._database.backend.ask_latest(Query(body))).results)
         owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
-        live = [stored for stored in owners if self._documents.holds(stored, is_for_write=True)]
+        live = [stored for stored in owners if self._documents.is_in_collection(stored)]
         if len(live) > 1:
             error = DuplicateValue.of(self._rule.name, self._fields, texts_of(self._rule, self._members), live[0].id)
             error.has_more_owners = True

@@ -108,6 +108,8 @@ class Cache:
         # The server marks a response that depends on the time or on compare-exchange values, which no watch reports.
         if self._mode != "aggressive" or "no-cache" in reply.fields.get("cache-control", ""):
             return -math.inf
+        if b'"@expires"' in reply.body:  # Only the database knows when that time has come.
+            return -math.inf
         has_sorter = isinstance(call.body, bytes) and _CUSTOM_SORTER.search(call.body)
         if has_sorter or _STATIC_INDEX.search(reply.body):
             return self._clock.monotonic_ms() + DEFINITIONS_TRUSTED_MS

@@ -27,7 +27,7 @@ from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.router import RANGE_IS_BEYOND_END, Router
 from pynori.documents.restore_points import RestorePoint, choose_named
-from pynori.documents.wire import ExpiryResult, SeriesArrays
+from pynori.documents.wire import SeriesArrays
 from pynori.errors import (
     AlreadyExists,
     IndexDoesNotExist,
@@ -131,17 +131,6 @@ class ServerOperations:
 
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
-
-    def expire(self, ids: list[str]) -> ExpiryResult:
-        call = msgspec.structs.replace(self._call("POST", "/expiration/docs", {"Ids": ids}), is_optional=True)
-        try:
-            reply, _ = self._router.send(call)
-        finally:
-            self._changed()
-        if reply.status != 200:  # This client may only read, or a proxy does not pass the route.
-            return ExpiryResult([], None)
-        body = reply.json()
-        return ExpiryResult(body["Kept"], body["Now"])
 
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         return self._operate(self._call("POST", "/schema-validation/validate", order))

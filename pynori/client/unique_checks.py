@@ -12,10 +12,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori import limits
 from pynori.api.backend import Backend, Command, Load, Transaction
-from pynori.api.document import is_due, members_of
-from pynori.api.expiries import delete_expired
+from pynori.api.document import members_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import read_answer, received
@@ -88,11 +86,7 @@ def _ruled_puts(rules: Sequence[UniqueRule], transaction: Transaction) -> list[_
 
 
 def _values_are_unchanged(backend: Backend, puts: list[_RuledPut]) -> bool:
-    """Return whether each put replaces a known version of its document, and leaves its unique fields unchanged.
-
-    A write that renews an expired version does not count. That version has given up its values, and another node may
-    already have given them to another document, so the write has to claim them again.
-    """
+    """Return whether each put replaces a known version of its document, and leaves its unique fields unchanged."""
     if not all(put.command.expected for put in puts):
         return False
     try:
@@ -108,8 +102,6 @@ def _values_are_unchanged(backend: Backend, puts: list[_RuledPut]) -> bool:
             return False
         if folded(metadata_of(stored).collection or "@empty") != folded(put.rules[0].collection):
             return False  # The values of a document that moves are new to this collection.
-        if is_due(stored) and not is_due(put.command.body or b"{}"):
-            return False
         stored_members = members_of(stored)
         if any(texts_of(rule, stored_members) != texts_of(rule, put.members) for rule in put.rules):
             return False
@@ -130,38 +122,10 @@ def check(find: Find, backend: Backend, transaction: Transaction, claims: dict[V
             value = value_of(rule, members_of(text))
             if value is not None and value in claims and folded(metadata_of(text).id or "") not in rewritten:
                 owners.append(_Owner(ReceivedDocument.of(text), value))
-    if owners and (owner := _release_expired(backend, owners)) is not None:
+    if owners:
+        owner = owners[0]
         backend.require_versions(transaction)
         raise duplicate(owner.value, claims[owner.value], owner.document.id)
-
-
-def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
-    """Delete the owners if all have expired. Return one that keeps its value, or None if all values are free now.
-
-    Ignoring an expired owner would not be enough: a write that renews it may have begun before the expiry, without a
-    check. The deletion makes that write fail. If the renewal came first, reading the owners again shows it.
-    """
-    for _ in range(limits.UPDATE_TRIES_MAX):
-        if live := [owner for owner in owners if not is_due(owner.document.json)]:
-            return live[0]
-        documents = {folded(owner.document.id): owner.document for owner in owners}
-        kept_versions = {stored.change_vector for stored in delete_expired(backend, list(documents.values()))}
-        texts = read_answer(backend.ask_latest(Load(tuple(document.id for document in documents.values())))).results
-        latest = {folded(document.id): document for document in map(received, texts) if document is not None}
-        owners = [
-            _Owner(document, owner.value)
-            for owner in owners
-            if (document := latest.get(folded(owner.document.id))) is not None and _has(document, owner.value)
-        ]
-        if not owners:
-            return None
-        if owners[0].document.change_vector in kept_versions:
-            break
-    return owners[0]
-
-
-def _has(document: ReceivedDocument, value: Value) -> bool:
-    return value_of(value.rule, members_of(document.json)) == value
 
 
 def duplicate(value: Value, claim: Claim, owner: str) -> DuplicateValue:

@@ -124,7 +124,6 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("HANDSHAKE_SIZE_BYTES_MAX", "what a client sends in a TLS handshake", "Send a shorter chain."),
         Limit("CERTIFICATE_FILE_SIZE_BYTES_MAX", "a file of certificates or keys", "Check the path."),
         Limit("DOCUMENTS_PER_REQUEST_MAX", "ids of one load", "Load in several requests."),
-        Limit("EXPIRED_IDS_MAX", "ids of one request to expire documents", "Send several requests."),
         Limit("INCLUDES_MAX", "include paths of one load", "Load in several requests."),
         Limit("INCLUDE_IDS_MAX", "ids of one load with those that it includes", "Load in several requests."),
         Limit("MULTI_GET_REQUESTS_MAX", "requests within one request", "Send several requests."),

@@ -8,7 +8,6 @@ import hashlib
 import os
 import pickle
 import threading
-from datetime import timedelta
 from typing import Any
 
 from django.conf import settings
@@ -17,8 +16,8 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 import pynori
+from pynori.api.document import set_ttl
 from pynori.errors import AlreadyExists, DocumentDoesNotExist, InvalidArgument
-from pynori.runtime.time.clock import SystemClock, wire_time
 
 _opened: dict[str, pynori.Database] = {}  # Django makes a backend for each thread or request
 _opening = threading.Lock()
@@ -36,12 +35,6 @@ def _collection(
 def _id_in(collection: pynori.Collection[Any], key: str) -> str:
     """Ids are case-insensitive and short, and keys are not. A hash also keeps session keys out of the database."""
     return collection.documents.prefix + hashlib.sha256(key.encode(errors="surrogatepass")).hexdigest()
-
-
-def _set_ttl(document: pynori.Document, seconds: float | None) -> None:
-    document.metadata.pop("@expires", None)
-    if seconds is not None:
-        document.metadata["@expires"] = wire_time(SystemClock().now() + timedelta(seconds=seconds))
 
 
 class Cache(BaseCache):  # type: ignore[misc]
@@ -88,9 +81,8 @@ class Cache(BaseCache):  # type: ignore[misc]
         return True
 
     def touch(self, key: str, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        self._entries.documents.database.enable_expiration()
         try:
-            self._entries.update(self._id(key, version), lambda entry: _set_ttl(entry, self._ttl(timeout)))
+            self._entries.update(self._id(key, version), lambda entry: set_ttl(entry.metadata, self._ttl(timeout)))
         except DocumentDoesNotExist:
             return False
         return True
@@ -111,8 +103,7 @@ class Cache(BaseCache):  # type: ignore[misc]
         return await sync_to_async(self.incr)(key, delta, version)
 
     def delete(self, key: str, version: int | None = None) -> bool:
-        was_visible = self.has_key(key, version)  # Other hosts may see an entry that has expired by this one's clock.
-        return self._entries.delete(self._id(key, version)) and was_visible
+        return self._entries.delete(self._id(key, version))
 
     def clear(self) -> None:
         self._entries.where().delete()
@@ -161,7 +152,7 @@ class SessionStore(SessionBase):  # type: ignore[misc]
 
         def change(stored: pynori.Document) -> None:
             stored["data"] = data
-            _set_ttl(stored, age)
+            set_ttl(stored.metadata, age)
 
         try:
             if must_create:

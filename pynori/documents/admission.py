@@ -224,6 +224,13 @@ class WriteAdmission:
             return self._submit_behind(entry, partial(self.submit_with_precedence, batch, False, skips_validation))
         return self.submit_with_precedence(batch, is_accepted, skips_validation)
 
+    def submit_after_reads(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """Write a batch of deletions ahead of transactions, but after the reads that have precedence over it."""
+        submit = partial(self.submit_with_precedence, batch, skips_validation=True)
+        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch, only_by_reads=True)):
+            return self._submit_behind(entry, submit)
+        return submit()
+
     def _submit_behind(self, entry: Entry, submit: Callable[[], asyncio.Future[Result]]) -> asyncio.Future[Result]:
         """Call `submit` when no transaction has precedence over a write any more."""
 

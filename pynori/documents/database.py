@@ -49,6 +49,7 @@ from pynori import limits
 from pynori.documents.admission import WriteAdmission
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
+from pynori.documents.expiry import Expiry
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
 from pynori.documents.numbers import RESTORED_POSITION, unique_id_tag
@@ -73,7 +74,7 @@ from pynori.runtime.system.rand import Rand, SystemRand
 from pynori.runtime.system.resources import processors
 from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
-from pynori.runtime.time.clock import Clock, SystemClock, wire_ticks
+from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.schemas.child import SchemaChild
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
@@ -159,7 +160,7 @@ class Database:
         self.unique_rules: tuple[UniqueRule, ...] = ()  # that the writer enforces
         self._compression_rule: bytes | None = None  # that the writer follows; None until it is needed
         self._compression_commit: asyncio.Future[Any] | None = None  # stores that rule
-        self.may_expire = True  # until the host says that expiration is disabled
+        self.expiry = Expiry(store, name)
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
@@ -635,13 +636,6 @@ class Database:
         self._compression_rule = rule
         with contextlib.suppress(PynoriError):  # If this commit fails, the next one stores the rule.
             self._compression_commit = asyncio.gather(self.finish_writes(), return_exceptions=True)
-
-    @with_our_errors
-    def enable_expiration(self, is_enabled: bool) -> None:
-        """Tell the writer whether a document counts as gone once its `@expires` has come."""
-        clock = self._clock
-        self._writer.enable_expiration((lambda: wire_ticks(clock.now())) if is_enabled else None)
-        self.may_expire = is_enabled
 
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:

@@ -79,7 +79,7 @@ class FilterPlan(msgspec.Struct, rename="pascal"):
     where: Tree
     type: Tree
     passes_matches: bool = True
-    passes_undecided: bool = True  # A match with `@expires` is undecided too.
+    passes_undecided: bool = True
 
 
 class Edit(msgspec.Struct, rename="pascal", omit_defaults=True):

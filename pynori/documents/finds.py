@@ -9,7 +9,7 @@ names one as its whole condition: `from Orders where pynori.find($plan)`. The pa
   has one. Those of "range" are its two ends, of which one may be null, and whether each is included. Times are ticks.
 - A *branch* is a list of tests. Every match passes all tests of some branch, unless it is irregular.
 
-A result is *uncertain* if only the application's class or clock can say whether it matches, or where it is sorted.
+A result is *uncertain* if only the application's class can say whether it matches, or where it is sorted.
 Results are sorted by the plan's order, and then by the length and the letters of their ids. Those that cannot be sorted
 come first, and do not count towards `take`.
 """
@@ -73,14 +73,11 @@ class FindPlan(msgspec.Struct, rename="pascal", omit_defaults=True):
     takes_archived: bool = False  # Otherwise an archived document never matches.
 
 
-def with_page(
-    plan_json: bytes, take: int, mode: FindMode = FindMode.PAGE, count_max: int = 0, horizon: int = 0
-) -> bytes:
+def with_page(plan_json: bytes, take: int, mode: FindMode = FindMode.PAGE, count_max: int = 0) -> bytes:
     """Return the argument of `pynori.find()`, which is the JSON of a plan with what one request wants of it.
 
     Args:
         count_max: How many candidates after the page are looked at for its total. With 0, it counts only the results.
-        horizon: Ticks. A document that expires by then is uncertain. With 0, so is each that expires at all.
     """
-    wishes = (min(take, ALL_MATCHES), mode, count_max, horizon)
-    return plan_json[:-1] + b',"Take":%d,"Mode":%d,"CountMax":%d,"Horizon":%d}' % wishes
+    wishes = (min(take, ALL_MATCHES), mode, count_max)
+    return plan_json[:-1] + b',"Take":%d,"Mode":%d,"CountMax":%d}' % wishes

@@ -14,7 +14,6 @@ import msgspec
 GUARDS_COMMAND: Final = "Guards"  # the `Type` of the first command of a batch that has `Guards`
 # This stands between the instance and the etag in a stamp, only if the database can guard the query.
 GUARDABLE: Final = "@"
-NOTHING_EXPIRES: Final = "!"  # ends a stamp if expiration is disabled, which saves the client from asking
 ANY_CHANGE: Final = ""  # in place of a digest: every change of the query's collection counts as another result
 SCRIPT_FAILS: Final = "script fails"  # in place of a digest: a script of the query has raised an error
 Milliseconds = Annotated[int, msgspec.Meta(ge=0)]
@@ -65,7 +64,7 @@ def etags_in(stamps: str) -> dict[str, int]:
     """Return the etags in some stamps, which have spaces between them, by the ids of their instances."""
     etags = {}
     for stamp in stamps.split():
-        instance_id, _, digits = stamp.removesuffix(NOTHING_EXPIRES).partition(GUARDABLE)
+        instance_id, _, digits = stamp.partition(GUARDABLE)
         if digits.isdecimal() and len(digits) <= len(str(2**64)):
             etags[instance_id] = int(digits)
     return etags

@@ -132,14 +132,20 @@ class PrecedenceQueue(Locked):
                 self._last_writers.update(dict.fromkeys(writes.documents, entry))
         return entry
 
-    def enter_if_blocked(self, batch: Batch) -> Entry | None:
-        """Add an entry for an ordinary write and return it, or return None if the write need not wait."""
+    def enter_if_blocked(self, batch: Batch, only_by_reads: bool = False) -> Entry | None:
+        """Add an entry for an ordinary write and return it, or return None if the write need not wait.
+
+        With `only_by_reads`, it waits for the reads of several shards, and for no transaction.
+        """
         writes = self.writes_of_batch(batch)
         reads = EVERYTHING if writes.has_any_document else NOTHING  # No later write may overtake a deletion by prefix.
         with self._lock:
-            if not self._blockers_of(NOTHING, writes):
+            blockers = [entry for entry in self._blockers_of(NOTHING, writes) if entry.is_read or not only_by_reads]
+            if not blockers:
                 return None
             entry = self.enter(reads, writes)
+            if only_by_reads:
+                entry.blockers = blockers
             entry.is_transaction = False
             return entry
 

@@ -1,18 +1,18 @@
 """Expiration, refresh and archival, which delete, rewrite or archive a document at a date given in its metadata.
 
-The writer knows nothing of these three *rules*. A periodic *sweep* first reads the documents that have changed since
-the last one, and writes a *note* for each that has a due date. Notes are internal rows that are sorted by that date.
-The sweep then reads the notes that are due, and applies the rule to their documents.
+A periodic *sweep* applies one of these three *rules*. For expiration, the writer keeps a schedule (`expiry.py`). For
+the others, the sweep first reads the documents that have changed since the last one, and writes a *note* for each that
+has a due date. Notes are internal rows that are sorted by that date. The sweep then reads the notes that are due, and
+applies the rule to their documents.
 
 A note is only a hint. The document's current metadata decides, and the write expects the change vector that was read,
-so a document whose date was postponed stays. Another instance may have postponed it too. The deletion is therefore
-flagged as an expiry, which loses against a concurrent write when replication brings the two together.
+so a document whose date was postponed stays.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import closing
 from datetime import UTC, datetime
 
@@ -22,6 +22,7 @@ from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_o
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.expiry import Deleter
 from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
@@ -30,9 +31,9 @@ from pynori.letters import to_lower
 from pynori.runtime.reporting import log
 from pynori.runtime.time.clock import wire_ticks
 from pynori.runtime.time.timestamps import parse_timestamp
+from pynori.upgrade.documents import expiry_note_deletions
 
 TICKS_SIZE_BYTES = 8  # a note's name is its due date in so many bytes, and then the document's key
-_CONFLICTS_MAX = 100  # in one call of `apply_to`; each means that someone else has written or swept a document
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
 EMPTY_FRACTION = re.compile(r"\.(?!\d)")
 Applied = Callable[[list[StoredDocument]], Awaitable[None]]
@@ -83,11 +84,22 @@ def ticks_of_due_date(text: str) -> int | None:
     return max(0, wire_ticks(moment.replace(tzinfo=moment.tzinfo or UTC))) if DAY.match(text) else None
 
 
+def deleter_of(database: Database, submit: Callable[[Batch], Awaitable[object]], applied: Applied | None) -> Deleter:
+    """Return how to delete expired documents on a database's event loop."""
+
+    async def delete(batch: Batch, documents: list[StoredDocument]) -> None:
+        await submit(batch)
+        if applied is not None:
+            await applied(documents)
+
+    return Deleter(delete, lambda batch: database.submit_here(batch, is_accepted=True))
+
+
 class Sweeper:
     """Applies one rule to one database. Belongs to its event loop, which gets a turn after each step."""
 
     def __init__(self, database: Database, rule: TimeRule, applied: Applied | None = None) -> None:
-        """`applied` is called after each step is written, with its documents as they were before the step."""
+        """`applied` is called after each step of expiration, with the documents that it has deleted."""
         self._applied = applied
         self._database = database
         self._rule = rule
@@ -97,6 +109,11 @@ class Sweeper:
 
     async def sweep(self, now: datetime, documents_max: int) -> int:
         """Apply the rule to documents that are due, the oldest first; returns their number. Raises: PynoriError."""
+        if self._rule is EXPIRATION:
+            while len(old_notes := expiry_note_deletions(self._database.store)):
+                await self._database.submit_accepted(old_notes)
+            deleter = deleter_of(self._database, self._database.submit, self._applied)
+            return await self._database.expiry.sweep(now, deleter, is_configured=True, count_max=documents_max)
         async for notes in self._follower.backlog(self._new_notes):
             await self._follower.acknowledge(notes)
         done, step = 0, limits.TIME_RULE_DOCUMENTS_STEP
@@ -122,8 +139,6 @@ class Sweeper:
                 step = max(1, step // 2)
             else:
                 done += len(documents)
-                if self._applied is not None:
-                    await self._applied(documents)
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
 
@@ -138,30 +153,6 @@ class Sweeper:
         """Drop the first due note, so that its document does not hold up the others."""
         log.warn(self._rule.name, f"document '{id}' is left unchanged: {error}", db=self._database.name)
         await self._database.submit(self._due_batch(wire_ticks(now), 1, notes_only=True)[0])
-
-    async def apply_to(self, ids: Sequence[str], now: datetime) -> list[StoredDocument]:
-        """Apply the rule ahead of the next sweep to those of some documents that are due, and return them."""
-        for conflicts_left in reversed(range(_CONFLICTS_MAX)):
-            batch, documents = self._batch_for(ids, wire_ticks(now))
-            try:
-                if documents:
-                    await self._database.submit(batch, skips_validation=True)
-                break
-            except Conflict:
-                if not conflicts_left:
-                    raise
-        return documents
-
-    @with_our_errors
-    def _batch_for(self, ids: Sequence[str], now_ticks: int) -> tuple[Batch, list[StoredDocument]]:
-        batch = Batch()
-        documents = []
-        with closing(self._database.snapshot()) as snapshot:
-            for id in {key_of(id): id for id in ids}.values():
-                ticks = due_ticks(snapshot, id, self._rule)
-                if ticks is not None and ticks <= now_ticks:
-                    documents.append(self._apply(batch, snapshot, id))
-        return batch, documents
 
     def _new_notes(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Batch, int]:
         """The notes for the next documents of the item stream, and the etag up to which they reach."""
@@ -201,12 +192,8 @@ class Sweeper:
 
     def _apply(self, batch: Batch, snapshot: DocumentSnapshot, id: str) -> StoredDocument:
         """Add to a batch the write by which the rule changes a document, and return the document as it was."""
-        stored = snapshot.head(id) if self._rule is EXPIRATION else snapshot.get(id)
+        stored = snapshot.get(id)
         assert stored is not None
-        if self._rule is EXPIRATION:
-            batch.flags = Flag.EXPIRED
-            batch.delete(stored.id, stored.change_vector)
-            return stored
         properties = _properties_of(stored.json)
         metadata = _properties_of(properties["@metadata"])
         del metadata[self._rule.moment_property]

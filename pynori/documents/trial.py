@@ -16,7 +16,7 @@ from pynori.errors import InvalidArgument
 async def try_batch(database: Database, batch: Batch, released_lock: bytes = b"") -> bool:
     """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused.
 
-    Return whether it would give a document a new unique value, or keep one that may expire meanwhile.
+    Return whether it would give a document a new unique value.
     `released_lock` names the lock that the batch itself has in a strong shard.
     """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command

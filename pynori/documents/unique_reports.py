@@ -30,18 +30,18 @@ def is_built(refusal: PynoriError) -> bool | None:
 @with_our_errors
 def list_suspects(snapshot: DocumentSnapshot, rule: UniqueRule) -> list[str] | None:
     """Return ids among which are all duplicates under a rule that is built, or None if they are too many."""
-    documents = _marked(snapshot, rule, 0, _SUSPECTS_MAX + 1)
+    documents = _marked(snapshot, rule, _SUSPECTS_MAX + 1)
     return [id for id, _ in documents] if len(documents) <= _SUSPECTS_MAX else None
 
 
-def first_duplicate(snapshot: DocumentSnapshot, rule: UniqueRule, now: int) -> tuple[str, str] | None:
-    """Return the ids of two documents with the same value. `now` is in ticks, or 0 while expiration is disabled."""
+def first_duplicate(snapshot: DocumentSnapshot, rule: UniqueRule) -> tuple[str, str] | None:
+    """Return the ids of two documents with the same value."""
     first_ids: dict[bytes, str] = {}
-    for id, value in _marked(snapshot, rule, now, _HEALTH_READS_MAX):
+    for id, value in _marked(snapshot, rule, _HEALTH_READS_MAX):
         if value and (first_id := first_ids.setdefault(value, id)) != id:
             return first_id, id
     return None
 
 
-def _marked(snapshot: DocumentSnapshot, rule: UniqueRule, now: int, count_max: int) -> list[tuple[str, bytes]]:
-    return marked_documents(snapshot, key_of(rule.collection), msgspec.json.encode(rule.for_writer()), now, count_max)
+def _marked(snapshot: DocumentSnapshot, rule: UniqueRule, count_max: int) -> list[tuple[str, bytes]]:
+    return marked_documents(snapshot, key_of(rule.collection), msgspec.json.encode(rule.for_writer()), count_max)

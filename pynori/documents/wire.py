@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -67,20 +67,6 @@ class SeriesArrays(NamedTuple):
     times: bytes
     columns: list[bytes]  # one for each value, with NaN where an entry has fewer
     tags: list[tuple[str | None, int]]  # each with the number of entries in a row that have it
-
-
-class ExpiryResult(NamedTuple):
-    """What a database has done with the documents that a client takes for expired (`api/expiries.py`)."""
-
-    kept: list[str]  # the ids that still have a document, spelt as in the request
-    # The time by which it has decided, which is in the year 1 while expiration is disabled. None: it has not decided.
-    now: str | None
-
-    @classmethod
-    def of_all(cls, results: Sequence[ExpiryResult]) -> ExpiryResult:
-        """Join the results of several requests or shards."""
-        kept = [id for result in results for id in result.kept]
-        return cls(kept, min((result.now for result in results if result.now), default=None))
 
 
 class ChangedDocument(msgspec.Struct, rename="pascal"):

@@ -34,7 +34,6 @@ from pynori.embed.store import (
 )
 from pynori.errors import InvalidArgument, with_our_errors
 from pynori.runtime.files.bound_folder import BoundFolder
-from pynori.runtime.reporting.callers import warn_caller
 from pynori.runtime.scheduling import green
 
 __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_store", "open_database"]
@@ -74,11 +73,6 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     database.connected.closers.callback(folder.close)
     if options.join:
         database.connected.reopen = partial(rejoin, folder, options, None, database.id)
-    if options.read_only and database.backend.is_local and database.connected.expires():
-        warn_caller(
-            f"nothing deletes the expired documents of {directory} while it has no writer, so len(), scans and RQL "
-            "include them. get() and where() do not."
-        )
     return database
 
 

@@ -17,7 +17,6 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.time_rules import EXPIRATION
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
 from pynori.dumps.importing import run_import
@@ -33,7 +32,6 @@ from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
-from pynori.parts import expiration
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.compression import DatabaseCompression
 from pynori.parts.runner import Host, TaskRunner
@@ -108,7 +106,6 @@ class OpenFolder:
     async def _follow_configuration(self) -> None:
         if record := read_configuration(self._directory, self.database.options.key):
             self._schemas.follow(record)
-            self.database.enable_expiration(EXPIRATION in expiration.rules_of(record))
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
         if data_directory_of(self._directory) is not None:

@@ -17,7 +17,7 @@ import contextlib
 import os
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakSet
@@ -50,6 +50,7 @@ from pynori.documents.unique_rules import UniqueRule, Upserted, UpsertRequest, e
 from pynori.documents.watching import changes_after, needed_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.edits import EmbeddedEditor, Execute
+from pynori.embed.expiry import EmbeddedExpiry
 from pynori.embed.ids import NewIds
 from pynori.embed.lost_folder import from_commit
 from pynori.embed.operations import HeldOperations
@@ -61,6 +62,7 @@ from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY, data_director
 from pynori.errors import (
     Corrupt,
     DatabaseClosed,
+    DocumentConflict,
     PynoriError,
     ReadOnly,
     StorageFailed,
@@ -115,7 +117,9 @@ class Held(Backend):
         self.location = MEMORY if folder is None else str(folder.location)
         self.closed = threading.Event()
         self._options = options
+        self.expiry = EmbeddedExpiry(store, self.name, self.execute, options.read_only)
         self._reader = DocumentReader(store)
+        self._reader.settle_expiry = self.expiry.settle
         self._writer = DocumentWriter(store)
         self._ids = NewIds(store, self._commit)
         self._writer.end_ids_with(self._ids.id_tag.encode())
@@ -138,6 +142,7 @@ class Held(Backend):
                 self._writer.enforce_unique(encode_rules(rules))
             if self._directory is not None and filesystem.exists(self._directory / CONFIGURATION):
                 self.parts()
+            self._start_sweeps()
         except BaseException:
             self._writer.close()
             store.close()
@@ -235,20 +240,30 @@ class Held(Backend):
     def read(self, id: str) -> StoredDocument | None:
         return self._reader.get(id)
 
+    def reads_at_once(self) -> bool:
+        try:
+            return not self.expiry.is_due()
+        except EngineError:  # The read raises it.
+            return True
+
     def reader(self, kept: object) -> Callable[[str], StoredDocument | None]:
         """Return the engine's own `get` method, which keeps `kept` alive for as long as it is referenced."""
 
         def translate(error: EngineError, _: object = kept) -> PynoriError:
             return from_engine(error)
 
-        return DocumentReader(self.store, translate).get
+        reader = DocumentReader(self.store, translate)
+        reader.settle_expiry = self.expiry.settle
+        return reader.get
 
     @with_our_errors
     def head(self, id: str) -> StoredDocument | None:
+        self.expiry.settle()
         return self._reader.head(id)
 
     @with_our_errors
     def ask(self, questions: Sequence[Question]) -> list[Response]:
+        self.expiry.settle()
         return list(map(self._answer, questions))
 
     def _answer(self, question: Question) -> Response:
@@ -271,10 +286,12 @@ class Held(Backend):
 
     @with_our_errors
     def ask_stamped(self, query: Query, is_latest: bool = False) -> tuple[Response, str]:
+        self.expiry.settle()
         return self._queries_for(query).answer_stamped(query)
 
     @with_our_errors
     def hold_moment(self, queries: Sequence[Query], is_latest: bool = False) -> str:
+        self.expiry.settle()
         return self.loaded_queries().hold_moment([query.body for query in queries])
 
     @with_our_errors
@@ -300,6 +317,7 @@ class Held(Backend):
 
     @with_our_errors
     def collections(self) -> dict[str, int]:
+        self.expiry.settle()
         return sizes(self.store.collections())
 
     @with_our_errors
@@ -309,10 +327,12 @@ class Held(Backend):
 
     @with_our_errors
     def count(self) -> int:
+        self.expiry.settle()
         return self.store.counts()[0]
 
     @with_our_errors
     def snapshot(self) -> DocumentSnapshot:
+        self.expiry.settle()
         snapshot = DocumentSnapshot(self.store)
         with self._lock:
             if not self._closing:
@@ -343,10 +363,11 @@ class Held(Backend):
 
     @with_our_errors
     def last_etag(self) -> int:
-        return self.store.last_etag
+        return self.expiry.etag_at_open if self._options.read_only else self.store.last_etag
 
     @with_our_errors
     def statistics(self) -> DatabaseStatistics:
+        self.expiry.settle()
         documents, tombstones, last_etag, _ = self.store.counts()
         environment = self.store.environment()
         size_bytes = directory_size_bytes(self._directory) if self._directory else environment["file_bytes"]
@@ -359,13 +380,30 @@ class Held(Backend):
         committed = threading.Event()
         self._after_commit(committed.set)
         try:
-            page = changes_after(self, position, collection, checks_history=True)
+            page = self._read_changes(position, collection)
             if page.changes or page.has_more or not committed.wait(wait_ms / 1_000):
                 return page
-            return changes_after(self, page.position, collection, checks_history=True)
+            return self._read_changes(page.position, collection)
         finally:
             with self._lock:
                 self._sleepers.discard(committed.set)
+
+    def _read_changes(self, position: str | None, collection: str | None) -> ChangePage:
+        with self._as_stored() as held:
+            return changes_after(held, position, collection, checks_history=True)
+
+    @contextlib.contextmanager
+    def _as_stored(self) -> Iterator[Held]:
+        """Give a backend without private commits (`expiry.py`), for a result that names etags and may be kept."""
+        is_unchanged = with_our_errors(
+            lambda: not self.expiry.documents.is_possible() and self.store.last_etag == self.expiry.etag_at_open
+        )
+        if not self._options.read_only or self.folder is None or is_unchanged():
+            yield self
+            return
+        with contextlib.closing(Held.open(self.folder, self._options, create=False)) as held:
+            held.expiry.is_suspended = True
+            yield held
 
     def hold_deletions(self, position: str, earlier: object = None) -> object:
         return self.purger.hold(needed_after(position, self.id))
@@ -395,16 +433,38 @@ class Held(Backend):
             return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
+            if self.expiry.is_due():
+                self._settle_for(command.id)
             batch.put(command.id, command.body or b"", command.expected, same_spelling=True)
             result = self._writer.execute(batch)[0]
         except EngineError as error:
             raise from_commit(error, self.folder) from error
         if self._sleepers:
             self._wake()
+        if self._parts is None and (command.body or b"").rfind(b'"@ttl"') >= 0:
+            self._start_sweeps()
         return result
+
+    def _settle_for(self, id: str) -> None:
+        """Delete expired documents only if they could matter to the put of an id."""
+        with contextlib.suppress(DocumentConflict):  # The put resolves it.
+            self.read(id)
+        if self.unique_rules():
+            self.expiry.settle()
+
+    def _start_sweeps(self) -> None:
+        """Start the parts if a document has a `ttl`, so that it is deleted also while no call comes."""
+        try:  # Each write comes here, and `suppress` is slow.
+            if self.expiry.documents.has_ttl() and not self._options.read_only:
+                self.parts()
+        except EngineError, PynoriError, RuntimeError:  # The calls delete it in any case.
+            return
 
     @with_our_errors
     def write(self, transaction: Transaction) -> list[CommandResult]:
+        # With precedence, its reads have settled. Otherwise steady expiries would outdate each of its attempts.
+        if transaction.guards is None or not transaction.guards.precedence:
+            self.expiry.settle()
         if transaction.guards is not None:
             return self._committer().commit_now(
                 transaction.guards, transaction.native, lambda batch: self._write_now(transaction.with_native(batch))
@@ -416,6 +476,7 @@ class Held(Backend):
         """Raise ConcurrencyError if the documents or query results that a transaction has read have changed."""
         transaction = Transaction([], checks, guards=guards)
         if self._options.read_only:
+            self.expiry.settle()
             self._committer().commit_now(guards, transaction.native, lambda batch: self.require_versions(transaction))
         else:
             self.write(transaction)
@@ -438,14 +499,19 @@ class Held(Backend):
     def has_one_writer(self) -> bool:
         return True
 
+    @with_our_errors
     def edit(self, edit: Edit, execute: Execute | None = None) -> Edited | None:
         """Implement `Backend.edit`. `execute` replaces `execute_in_turn` for each attempt."""
+        self.expiry.settle()
         editor = EmbeddedEditor(execute or self.execute_in_turn, self._database_for_finds)
         return editor.run_now(edit)
 
+    @with_our_errors
     def upsert(self, request: UpsertRequest, execute: Execute | None = None) -> Upserted | None:
         """Implement `Backend.upsert`. `execute` replaces `execute_in_turn` for each attempt."""
         from pynori.documents.upserting import run_upsert
+
+        self.expiry.settle()
 
         async def write(batch: Batch) -> Sequence[CommandResult]:
             return (execute or self.execute_in_turn)(batch)
@@ -465,7 +531,9 @@ class Held(Backend):
         """Write a batch as soon as no transaction has precedence over it."""
         return self.after_transactions(batch, lambda: self.execute(batch))
 
+    @with_our_errors
     def take_precedence(self, request: PrecedenceRequest) -> str:
+        self.expiry.settle()
         return self._committer().give_precedence_now(request)
 
     def end_precedence(self, id: str) -> None:
@@ -478,7 +546,10 @@ class Held(Backend):
 
     @with_our_errors
     def _write_now(self, transaction: Transaction) -> list[CommandResult]:
-        return self.execute(transaction.native)[len(transaction.checks) :]
+        results = self.execute(transaction.native)
+        if self._parts is None:
+            self._start_sweeps()
+        return results[len(transaction.checks) :]
 
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
@@ -495,7 +566,8 @@ class Held(Backend):
     def _note_commit(self) -> None:
         """React to a commit that may have deleted documents."""
         self._wake()
-        self.purger.note_commit()
+        if not self._options.read_only:
+            self.purger.note_commit()
 
     def _after_commit(self, sleeper: Callable[[], object]) -> None:
         """Register a function to be called once, after the next commit."""
@@ -595,7 +667,9 @@ class Held(Backend):
         with contextlib.closing(self.snapshot()) as snapshot:
             return list_suspects(snapshot, rule) if rule in self.unique_rules() else None
 
+    @with_our_errors
     def declare_rule(self, rule: UniqueRule) -> None:
+        self.expiry.settle()
         declare(self, rule)
 
     def loaded_queries(self) -> EmbeddedQueries:
@@ -641,6 +715,7 @@ class Held(Backend):
                     self._note_commit,
                 )
                 self._precedence = self._parts.database.precedence
+                self.expiry.documents = self._parts.database.expiry
             return self._parts
 
     # ---- backups
@@ -656,7 +731,8 @@ class Held(Backend):
                 "this server's folder awaits an upgrade, or was opened read-only, and a backup or a copy of it writes "
                 "to the server's state. Back it up with the release that made it, or run `pynori upgrade` first."
             )
-        return back_up(self, self._directory, self.key, order).path
+        with self._as_stored() as held:
+            return back_up(held, self._directory, self.key, order).path
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         """Make a call while the files of an index do not change. Return False if no healthy index has those files."""

@@ -73,7 +73,7 @@ Effect = Literal["read", "write", "release"]
 _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, except for reads
     "append_series": "write", "change_subscription": "write", "configure": "write", "declare_rule": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
-    "expire": "write", "put_indexes": "write", "reset_index": "write",
+    "put_indexes": "write", "reset_index": "write",
     "change_matching": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
@@ -343,6 +343,9 @@ class Joined(Backend):
             more_ms,
             _EFFECTS.get(name, "read"),
         )
+
+    def reads_at_once(self) -> bool:
+        return (held := self._held) is not None and held.reads_at_once()
 
     def _document(self, name: str, id: str) -> Stored | None:
         kind: Any = ReceivedDocument | None

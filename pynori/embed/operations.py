@@ -39,7 +39,8 @@ from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
     from pynori.documents.kinds import ExtensionCommand
-    from pynori.documents.wire import ExpiryResult, SeriesArrays
+    from pynori.documents.wire import SeriesArrays
+    from pynori.embed.expiry import EmbeddedExpiry
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
 
@@ -50,6 +51,7 @@ class OpenFiles(Protocol):
     """The members of the backend `Held` that the operations use."""
 
     store: DocumentStore
+    expiry: EmbeddedExpiry
 
     @property
     def has_parts(self) -> bool: ...
@@ -80,11 +82,13 @@ class HeldOperations:
         self._probing = threading.Lock()
         self._is_probed = folder is None
 
+    @with_our_errors
     def change_matching(self, query: bytes, patches: bool) -> int:
         from pynori.queries import by_query
         from pynori.queries.request import from_body
         from pynori.queries.threads import QueryThreads
 
+        self._held.expiry.settle()
         queries, parts = self._held.loaded_queries(), self._held.parts()
         request = replace(from_body(msgspec.json.decode(query), query), patches=patches)
 
@@ -104,14 +108,12 @@ class HeldOperations:
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._held.parts().configure(field, value)
 
-    def expire(self, ids: list[str]) -> ExpiryResult:
-        embedded = self._held.parts()
-        return embedded.on_loop(lambda: embedded.parts.time_rules.expire(ids))
-
+    @with_our_errors
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         from pynori.documents.schema_report import SchemaScan
 
         parts = self._held.parts()
+        self._held.expiry.settle()
         scan = SchemaScan(parts.database, order)
 
         async def run() -> dict[str, Any]:
@@ -127,6 +129,7 @@ class HeldOperations:
         """Write a command for a counter, an attachment or a time series, after those of `batch`. Return its result."""
         if batch is None:
             batch = Batch()
+        self._held.expiry.settle()
         command.add(batch)
         return self._held.after_transactions(batch, lambda: self._held.execute(batch))[-1]
 
@@ -230,6 +233,7 @@ class HeldOperations:
 
     # ---- attachments
 
+    @with_our_errors
     def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None:
         from pynori.documents.attachments import check_texts, put_attachment
         from pynori.documents.uploads import Uploads
@@ -247,6 +251,7 @@ class HeldOperations:
         try:
             for piece in source():
                 parts.on_loop(lambda piece=piece: uploads.write(piece))  # type: ignore[misc]
+            self._held.expiry.settle()
         except BaseException:
             uploads.close()
             raise

@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import copy
 import socket
-import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
@@ -31,7 +30,7 @@ from pynori.api.cancellation import on_cancel
 from pynori.api.inline import require_thread
 from pynori.api.options import Options
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.time_rules import EXPIRATION, Sweeper
+from pynori.documents.time_rules import deleter_of
 from pynori.embed.definitions import read_configuration, save_configuration
 from pynori.embed.loop_call import LoopCall
 from pynori.embed.store import data_directory_of
@@ -230,10 +229,10 @@ class EmbeddedParts:
     # ---- before a purge
 
     async def delete_expired(self) -> None:
-        """Delete all documents that have expired, if expiration is enabled."""
-        if self.database.may_expire:
-            await self.parts.tasks.close()  # Their sweep would compete with this one.
-            await Sweeper(self.database, EXPIRATION).sweep(DeletionClock().now(), sys.maxsize)
+        """Delete all documents that have expired."""
+        expiry = self.database.expiry
+        deleter = deleter_of(self.database, self.database.submit, None)
+        await expiry.sweep(DeletionClock().now(), deleter, expiry.is_configured)
 
     async def renew_holds(self) -> None:
         """Make the subscriptions, and the indexes if they are loaded, hold just the tombstones that they need."""

@@ -152,7 +152,7 @@ class Purger:
         etag = self._held.store.position(LAST_PURGED)
         parts = self._held.parts()
         held_etag = parts.on_loop(partial(self._held_etag, parts))
-        with closing(self._held.snapshot()) as snapshot:
+        with closing(DocumentSnapshot(self._held.store)) as snapshot:
             _, count, last_etag = snapshot.counts()
             if not kept_count:
                 return last_etag

@@ -328,7 +328,6 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/etl/failures", etl.failures, READ, loads=False),
     Route("GET", "/databases/{db}/etl/stats", etl.statistics, READ),
     Route("GET", "/databases/{db}/expiration/config", expiration.get, READ),
-    whole("POST", "/databases/{db}/expiration/docs", expiration.expire, WRITE),
     audited(Route("GET", "/databases/{db}/export", exports.get, READ)),
     Route("GET", "/databases/{db}/healthcheck", statistics.healthcheck, READ),
     Route("GET", "/databases/{db}/hilo/next", identities.next_range, WRITE),

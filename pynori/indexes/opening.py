@@ -163,7 +163,9 @@ class IndexOpener:
             index.is_damaged = path is None
             return index
         opened: Index = await _in_thread(functools.partial(self._assemble, definition, store, path, owner.created))
-        if isinstance(self._folders, ReadOnlyFolders) and path is not None and opened.has_work():
+        if not isinstance(self._folders, ReadOnlyFolders) or path is None:
+            return opened
+        if opened.has_work() or self._database.expiry.is_possible():
             await self.close(opened)
             copy = await _in_thread(functools.partial(self._folders.open_copy, path))
             opened = await _in_thread(functools.partial(self._assemble, definition, copy, path, owner.created))

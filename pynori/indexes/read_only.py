@@ -1,7 +1,7 @@
 """Gives a database that is open for reading only its indexes, without changing their folders.
 
-An index that is up to date is read in place. One that has to catch up is copied into memory, and a new one is built
-there.
+An index that is up to date is read in place. One that has to catch up, or to follow the expiry of documents, is copied
+into memory, and a new one is built there.
 """
 
 from __future__ import annotations

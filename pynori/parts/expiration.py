@@ -1,28 +1,30 @@
 """Schedules expiration, refresh and archival as a database's record configures them.
 
 Each of these three *rules* that is enabled gets a periodic task, a *sweep*, whose work is in `documents/time_rules.py`.
-Of the nodes that have the database, only one runs it. The others get its changes by replication. Any node deletes an
-expired document at once when a client is about to rely on that.
+Of the nodes that have the database, only one runs it. The others get its changes by replication. Documents with a
+`ttl` have a sweep that needs no record. Any node *settles* expiry before a call (`documents/expiry.py`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
+
+from pynori_core.base import EngineError
+from pynori_core.documents import StoredDocument
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule
-from pynori.documents.wire import ExpiryResult
-from pynori.errors import InvalidArgument, PynoriError, with_our_errors
+from pynori.documents.expiry import Spares
+from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule, deleter_of
+from pynori.errors import InvalidArgument, PynoriError, from_engine
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
-from pynori.runtime.time.clock import DeletionClock, SystemClock, wire_time
 
-_BEFORE_ANY_EXPIRY = "0001-01-01T00:00:00.0000000Z"
 DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
 
 
@@ -47,38 +49,77 @@ def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
 
 
 class TimeRules(Part):
-    """The part that keeps one Sweep task for each enabled rule."""
+    """The part that keeps one task for each enabled rule, and one for `ttl` once a document has that."""
 
     def __init__(self, database: Database, tasks: TaskRunner) -> None:
         self._database = database
         self._tasks = tasks
+        self._sweeps: list[Task] = []  # of the enabled rules
+        self._has_seen_ttl = False
+        self._settling = asyncio.Lock()  # One call deletes for all that wait.
+        database.listen(self._look_for_ttl)
 
     def follow(self, record: Record) -> None:
         wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
-        self._database.enable_expiration(EXPIRATION in wanted)
+        self._database.expiry.is_configured = EXPIRATION in wanted
         host = self._tasks.host
-        sweeps = (Sweep(self._database, host, rule, configuration) for rule, configuration in wanted.items())
-        self._tasks.assign(self, sweeps)
+        self._sweeps = [Sweep(self._database, host, rule, configuration) for rule, configuration in wanted.items()]
+        self._assign()
+        self._look_for_ttl()
 
-    async def expire(self, ids: Sequence[str]) -> ExpiryResult:
-        """Delete those of some documents that have expired. A clock that seems to be ahead decides nothing."""
-        host = self._tasks.host
-        if not self._database.may_expire:
-            return ExpiryResult(self._existing(ids), _BEFORE_ANY_EXPIRY)
-        # The program has asked, so its own time counts, even if it has frozen that.
-        now = (SystemClock() if isinstance(host.clock, DeletionClock) else host.clock).now()
-        if host.clock_watch.doubt() and host.clock_watch.is_ahead_by(limits.CLOCK_SKEW_MS_MAX):
-            return ExpiryResult([], None)
-        deleted = await Sweeper(self._database, EXPIRATION).apply_to(ids, now)
-        if host.has_majority():
-            with suppress(PynoriError):  # The caller's write does not need a majority.
-                await host.expired(deleted)
-        return ExpiryResult(self._existing(ids), wire_time(now))
+    async def close(self) -> None:
+        self._database.unlisten(self._look_for_ttl)
 
-    @with_our_errors
-    def _existing(self, ids: Sequence[str]) -> list[str]:
-        with closing(self._database.snapshot()) as snapshot:
-            return [id for id in ids if snapshot.head(id) is not None]
+    def _assign(self) -> None:
+        ttl_sweeps = [TtlSweep(self._database, self._tasks.host)] if self._has_seen_ttl else []
+        self._tasks.assign(self, [*self._sweeps, *ttl_sweeps])
+
+    def _look_for_ttl(self) -> None:
+        with suppress(EngineError):  # The database has failed or is closing, which others report.
+            if not self._has_seen_ttl and self._database.expiry.has_ttl():
+                self._has_seen_ttl = True
+                self._assign()
+
+    def is_due(self) -> bool:
+        """Return whether a call has to await `settle`."""
+        try:
+            return self._database.expiry.is_due(self._tasks.host.clock)
+        except EngineError as error:
+            raise from_engine(error) from error
+
+    async def settle(self, is_locked: Spares | None = None, waits_for_reads: bool = True) -> None:
+        """Delete the documents that have expired by now. A caller that may hold locks waits for no locked one."""
+        now = self._tasks.host.clock_watch.trusted_now()
+        admission = self._database.admission
+        submit = admission.submit_after_reads if waits_for_reads else admission.submit_with_precedence
+        deleter = deleter_of(self._database, submit, self._note_expired)
+        if is_locked is not None:
+            await self._database.expiry.settle(now, deleter, is_locked)
+            return
+        async with self._settling:
+            await self._database.expiry.settle(now, deleter)
+
+    async def _note_expired(self, documents: list[StoredDocument]) -> None:
+        if self._tasks.host.has_majority():
+            with suppress(PynoriError):  # The call may not need a majority.
+                await self._tasks.host.expired(documents)
+
+
+class TtlSweep(Task):
+    """The task that deletes the documents whose `ttl` is over while no call comes."""
+
+    key = "ttl"
+    title = "the last sweep of documents with a ttl"
+    interval_ms = delay_ms = limits.TTL_SWEEP_INTERVAL_MS
+    needs_clock = True
+
+    def __init__(self, database: Database, host: Host) -> None:
+        self._database = database
+        self._host = host
+
+    async def run(self) -> None:
+        deleter = deleter_of(self._database, self._database.submit, self._host.expired)
+        await self._database.expiry.sweep(self._host.clock.now(), deleter, is_configured=False)
 
 
 class Sweep(Task):

@@ -7,8 +7,11 @@ from pathlib import Path
 from typing import Final
 
 from pynori_core.base import EngineError
-from pynori_core.documents import TABLES_FORMAT_LATEST, DocumentStore
+from pynori_core.documents import TABLES_FORMAT_LATEST, Batch, DocumentSnapshot, DocumentStore
 
+from pynori import limits
+from pynori.documents.kinds import Kind, note_command
+from pynori.errors import with_our_errors
 from pynori.security.keys import Key
 from pynori.upgrade.steps import Step, Work, pending_steps, run_steps
 
@@ -54,3 +57,13 @@ def open_upgraded(
             store.close()
         raise
     return store
+
+
+@with_our_errors
+def expiry_note_deletions(store: DocumentStore) -> Batch:
+    """Return a batch that drops some of the notes in which sweeps kept the times of expiry before the schedule."""
+    batch = Batch()
+    with DocumentSnapshot(store) as snapshot:
+        for note in snapshot.extensions(Kind.NOTE, "due/expiration", count=limits.TIME_RULE_DOCUMENTS_STEP):
+            note_command(note.id, note.name, b"").add(batch)
+    return batch

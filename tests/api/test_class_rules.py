@@ -629,37 +629,3 @@ def test_a_batch_does_not_read_the_cross_product_of_its_values(memory):
     assert seen == {(1, 1), (2, 2)}
     with pytest.raises(errors.DuplicateValue):
         seats.put_many([Seat(3, 3), Seat(2, 1)])
-
-
-def test_a_check_that_deletes_an_expired_owner_does_not_wait_for_its_own_precedence(
-    late_first_sweep, memory, monkeypatch
-):
-    class Lease(msgspec.Struct, omit_defaults=True):
-        name: str = "main"
-
-    leases = memory.collection(Lease, unique=["name"])
-    calls = []
-    take = memory.backend.take_precedence
-    write = memory.backend.write
-
-    def lose_until_precedence(transaction):
-        if not calls:
-            raise errors.ConcurrencyError("the result of a query has changed")
-        return write(transaction)
-
-    def take_after_rival(request):
-        calls.append("take")
-        if len(calls) == 1:
-            leases.put(Lease(), ttl=-1)
-        return take(request)
-
-    def record(name, function, *arguments):
-        calls.append(name)
-        return function(*arguments)
-
-    monkeypatch.setattr(memory.backend, "write", lose_until_precedence)
-    monkeypatch.setattr(memory.backend, "take_precedence", take_after_rival)
-    for owner, name in ((memory.backend, "end_precedence"), (memory.connected, "confirm_expired")):
-        monkeypatch.setattr(owner, name, partial(record, name, getattr(owner, name)))
-    leases.put(Lease())
-    assert calls[:3] == ["take", "end_precedence", "confirm_expired"]

@@ -24,7 +24,6 @@ from pynori.api.querying.edit_plans import filter_plan
 from pynori.client.http import HttpClient
 from pynori.errors import InvalidArgument, InvalidQuery
 from tests.api.test_edits import Row, RowModel, random_condition, random_document, random_tree
-from tests.waiting import wait_until
 
 
 @dataclass
@@ -148,23 +147,6 @@ def test_a_count_leaves_out_expired_documents_once_another_program_enables_expir
         assert [selection.count() for selection in selections] == [2, 2]
         other.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
         assert [selection.count() for selection in selections] == [1, 1]
-
-
-def test_a_count_leaves_out_what_has_expired_before_its_snapshot(late_first_sweep, memory, monkeypatch):
-    memory.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
-    items = memory.collection(Item)
-    items.put(Item(1, 1, "lasting"), ttl=3_600)
-    lifetimes_s = [0.3]
-    ask = memory.backend.ask_stamped
-
-    def ask_late(*arguments):
-        if lifetimes_s:
-            id = items.put(Item(1, 1, "brief"), ttl=lifetimes_s.pop())
-            wait_until(lambda: items.get(id) is None)
-        return ask(*arguments)
-
-    monkeypatch.setattr(memory.backend, "ask_stamped", ask_late)
-    assert items.where(items.fields.shop == 1).count() == 1
 
 
 @pytest.mark.parametrize("read", [pynori.Selection.count, lambda selection: len(selection.all())], ids=["count", "all"])

@@ -1,4 +1,4 @@
-"""Under a clock that a test has set to the future, work on all documents deletes none that has not really expired."""
+"""Under a clock that a test has set to the future, the background deletes no document that has not really expired."""
 
 import sys
 import time
@@ -7,16 +7,9 @@ from types import SimpleNamespace
 
 from freezegun import freeze_time
 
-import pynori
-from pynori import Migration
-from pynori.documents.wire import ExpiryResult
 from pynori.runtime.time import clock
 
 FUTURE = "2999-01-01"
-
-
-def count_use(lease):
-    lease["uses"] += 1
 
 
 def put_lease(db):
@@ -25,18 +18,12 @@ def put_lease(db):
     return leases
 
 
-def test_no_migration_or_sweep_deletes_by_a_frozen_future(tmp_path):
-    migrations = [Migration("count", "Leases", count_use)]
-    with pynori.open(tmp_path) as db:
-        leases = put_lease(db)
-        with freeze_time(FUTURE):
-            assert leases.get(1) is None
-            assert db.migrate(migrations, dry_run=True)[0].changed_count == 1
-            db.migrate(migrations)
-            assert leases.rename("Loans", full_ids=True) == 1
-            parts = db.backend.parts()
-            parts.on_loop(parts.delete_expired)
-        assert db.get("leases/1") == {"holder": "ada", "uses": 1}
+def test_no_sweep_deletes_by_a_frozen_future(memory):
+    leases = put_lease(memory)
+    with freeze_time(FUTURE):
+        parts = memory.backend.parts()
+        parts.on_loop(parts.delete_expired)
+    assert 1 in leases
 
 
 def test_a_write_takes_the_id_and_the_value_of_a_document_that_the_test_has_let_expire(memory):
@@ -44,14 +31,6 @@ def test_a_write_takes_the_id_and_the_value_of_a_document_that_the_test_has_let_
     with freeze_time(FUTURE):
         leases.insert({"holder": "ada", "uses": 7}, id=1)
     assert leases[1]["uses"] == 7
-
-
-def test_a_client_that_has_to_decide_does_not_delete_by_a_frozen_future(memory, monkeypatch):
-    leases = put_lease(memory)
-    monkeypatch.setattr(type(memory.backend.operations), "expire", lambda self, ids: ExpiryResult([], None))
-    with freeze_time(FUTURE):
-        assert leases.migrate(count_use) == 1
-    assert leases[1]["uses"] == 1
 
 
 def test_deletions_use_the_real_time_of_time_machine(monkeypatch):

@@ -107,7 +107,7 @@ def test_an_archived_copy_does_not_expire_with_its_original(db):
 
     db.collection("Carts").put({"total": 1}, id=1, ttl=3_600)
     db.migrate([Migration("archive", "Carts", archive)])
-    assert ["@expires" in db.get(id).metadata for id in ("carts/1", "carts/2", "archives/1")] == [True, True, False]
+    assert ["@expires" in db.get(id).metadata for id in ("carts/1", "carts/2", "archives/1")] == [True, False, False]
     assert db.get("archives/2").metadata["@expires"].startswith("2999")
 
 

@@ -178,10 +178,3 @@ def test_a_full_disk_and_a_read_only_mount(tmp_path: Path, ending: str) -> None:
     if not shutil.which("unshare") or subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode:
         pytest.skip("this user may not create a mount namespace")
     subprocess.run(["unshare", "-rm", sys.executable, "-c", ON_A_SMALL_DISK, tmp_path, ending], check=True)
-
-
-def test_a_lone_reader_warns_that_expired_documents_stay(tmp_path):
-    with pynori.open(tmp_path / "db") as db:
-        db.collection("Rows").put({}, ttl=3_600)
-    with pytest.warns(RuntimeWarning, match="expired documents"):
-        pynori.open(tmp_path / "db", read_only=True).close()

@@ -144,7 +144,7 @@ def test_a_document_that_may_not_fit_its_class_is_left_to_the_client(memory, sca
 def test_an_expired_document_is_in_no_group(memory):
     rows = memory.collection("Rows")
     rows.put({"n": 1}, ttl=3_600)
-    rows.put({"n": 2, "@metadata": {"@expires": "2001-01-01T00:00:00.0000000Z"}})
+    rows.put({"n": 2}, ttl=-1)
     assert rows.where().group_by(rows.fields.n) == [{"n": 1}]
 
 

@@ -138,7 +138,7 @@ def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> Non
         users.update("users/ada", age=36)
         users.set_schema({"required": ["name"]})
         db.set_compression(["Users"])
-        for field in ("Refresh", "DataArchival", "RevisionsBin"):
+        for field in ("Expiration", "Refresh", "DataArchival", "RevisionsBin"):
             db.backend.operations.configure(field, {"Disabled": False})
         db.backend.operations.configure("RevisionsForConflicts", {"MinimumRevisionsToKeep": 7})
         db.backend.operations.configure("TimeSeries", {"NamedValues": {"Users": {"Pulse": ["Rate"]}}})

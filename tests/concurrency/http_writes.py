@@ -107,7 +107,6 @@ def precedence(caller):
     guards = {"Precedence": caller.call("POST", "bulk_docs/precedence", wanted)["Id"]}
     caller.save({"Type": "Guards", "Guards": guards}, put(id, note(Count=1)))
     caller.call("DELETE", "bulk_docs/precedence", id=caller.call("POST", "bulk_docs/precedence", wanted)["Id"])
-    assert caller.call("POST", "expiration/docs", {"Ids": [id]})["Kept"] == [id]
     return stable([caller.get("docs", id=id)])
 
 

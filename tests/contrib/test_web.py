@@ -15,7 +15,6 @@ from fastapi.encoders import jsonable_encoder
 from fastapi.testclient import TestClient
 
 import pynori
-from pynori.api import connected
 from pynori.contrib.django import SessionStore
 from tests.embed.compile import ROOT
 
@@ -80,17 +79,6 @@ def test_the_cache_of_django(page: dict[str, Any]) -> None:
     assert cache.delete("a") and not cache.delete("a") and cache.get("n", version=2) is None
     cache.clear()
     assert cache.get("n") is None
-
-
-def test_a_host_whose_clock_is_ahead_deletes_from_the_cache(page: dict[str, Any]) -> None:
-    cache.clear()
-    cache.set_many({"deleted": 1, "cleared": 1}, 3_600)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(connected, "is_due", lambda text, now: True)
-        cache.delete("deleted")
-        cache.set("cleared", 2, 0)
-    assert cache.get_many(["deleted", "cleared"]) == {}
-    assert not list(cache._entries)
 
 
 def test_the_sessions_of_django(page: dict[str, Any]) -> None:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from pynori import limits
-from pynori.documents.kinds import Kind
 from pynori.documents.time_rules import ARCHIVAL, EXPIRATION, REFRESH, Sweeper
 from tests.http.test_attachments import DB, metadata
 from tests.waiting import until
@@ -46,8 +44,6 @@ def test_what_is_due_expires(run, open_api, monkeypatch) -> None:
             assert [await Sweeper(database, EXPIRATION).sweep(NOON, 3) for _ in range(3)] == [3, 2, 0]
             assert [each for id, each in enumerate(DUE + NOT_DUE) if database.get(str(id))] == NOT_DUE
             assert await Sweeper(database, EXPIRATION).sweep(NOON + timedelta(days=1), 100) == 4
-            with closing(database.snapshot()) as snapshot:
-                assert snapshot.extension_count(Kind.NOTE, EXPIRATION.notes_id) == 1
 
     run(main())
 

@@ -322,7 +322,7 @@ def test_any_number_of_threads_adds_floats_in_stored_order(desk):
         with closing(opened(desk).database.snapshot()) as snapshot:
             await desk.delete("orders/7")
             for thread_count in (1, 2, 8):
-                scan = Scan(snapshot, "orders", plan, False)
+                scan = Scan(snapshot, "orders", plan)
                 while not scan.has_ended:
                     assert scan.step(thread_count)[0] == []
                 assert scan.groups(0, 9) == [(5_000, total)]

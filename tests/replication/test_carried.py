@@ -148,7 +148,7 @@ def test_a_content_travels_once_and_again_when_it_was_dropped(tmp_path: Path) ->
 
 
 def test_one_member_sweeps_for_all(tmp_path: Path) -> None:
-    """The deletion is made once and replicated; the other member has noted nothing."""
+    """The deletion is made once and replicated."""
 
     async def steps(cluster: Cluster) -> None:
         nodes = await pair(cluster)
@@ -158,7 +158,8 @@ def test_one_member_sweeps_for_all(tmp_path: Path) -> None:
             "db", lambda record: record.update(Expiration={"DeleteFrequencyInSec": 1})
         )
         await until(lambda: all(database(node).get("a") is None for node in nodes))
-        assert sorted(database(node).position("due/expiration") > 0 for node in nodes) == [False, True]
+        statuses = [node.server.databases.find("db").tasks.status_of("expiration") for node in nodes]
+        assert statuses.count(None) == 1
 
     run(tmp_path, steps)
 

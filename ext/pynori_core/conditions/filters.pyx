@@ -17,14 +17,9 @@ cdef bint filter_passes(const BlittableValue* plan, Text id, BlittableValue docu
     if evaluation.has_class and not type_fits(&evaluation, wanted, document):
         give_up(&evaluation)
     cdef bint holds = condition_holds(&evaluation, member_of(plan, b"Where"))
-    if evaluation.is_undecided or (holds and may_expire(&document)):
+    if evaluation.is_undecided:
         return member_of(plan, b"PassesUndecided").type == BLITTABLE_TRUE
     return holds and member_of(plan, b"PassesMatches").type == BLITTABLE_TRUE
-
-
-cdef bint may_expire(const BlittableValue* document) noexcept nogil:
-    cdef BlittableValue metadata = member_of(document, b"@metadata")
-    return member_of(&metadata, b"@expires").type != 0
 
 
 def passes(plan not None, str id not None, document not None):

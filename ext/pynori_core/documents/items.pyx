@@ -99,6 +99,12 @@ cdef class DocumentStore:
         """The format of the tables, which is TABLES_FORMAT_LATEST once they are upgraded."""
         return self.tables.format
 
+    def allow_private_commits(self, bint is_allowed):
+        """Set whether a store that is open for reading only takes commits, which stay in this process's memory."""
+        store_enter_or_raise(self)
+        self.env.takes_private_commits = is_allowed
+        store_leave(self)
+
     def upgrade(self):
         """Give the tables the present format. In a read-only store, only check that they can be read as they are."""
         cdef ErrorDetail error

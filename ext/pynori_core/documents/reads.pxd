@@ -31,6 +31,8 @@ cdef class DocumentReader:
     cdef DocumentStore store
     cdef size_t size_bytes_max         # of a load or a listing; 0: that of any Output
     cdef object translate              # what `get` gives errors to, or None
+    # None, or what `get` calls when it has found a document with `@expires`, before it reads the id again.
+    cdef public object settle_expiry
 
 
 @cython.final

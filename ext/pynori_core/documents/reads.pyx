@@ -23,7 +23,7 @@ from pynori_core.base cimport (
     compare_swap64, copied_bytes, error_clear, error_set, hash64, let_others_run, output_append, output_byte,
     raise_error,
 )
-from pynori_core.encoding cimport json_write_string
+from pynori_core.encoding cimport BlittableValue, blittable_get, blittable_root, json_write_string
 from pynori_core.storage cimport env_confirm_or_raise
 from pynori_core.trees cimport IndexEntry
 
@@ -75,8 +75,14 @@ cdef class DocumentReader:
 
     def get(self, str id not None, bint metadata_only=False):
         """The document of that id as stored, or None. Its parts, JSON among them, are made when they are asked for."""
+        cdef ItemForm form = FORM_METADATA if metadata_only else FORM_FULL
+        cdef StoredDocument document
         try:
-            return read_one(self.store, id, FORM_METADATA if metadata_only else FORM_FULL)
+            document = read_one(self.store, id, form)
+            if self.settle_expiry is not None and document is not None and has_expiry(&document.item):
+                self.settle_expiry()
+                return read_one(self.store, id, form)
+            return document
         except EngineError as error:
             if self.translate is None:
                 raise
@@ -136,6 +142,13 @@ cdef inline Output* reader_take_output(DocumentReader reader) except NULL:
     if reader.size_bytes_max:
         output.limit_bytes = max(reader.size_bytes_max, output.capacity)
     return output
+
+
+cdef bint has_expiry(const Item* item) noexcept nogil:
+    cdef BlittableValue document, metadata, expires
+    blittable_root(item.body, item.body_size, &document)
+    return (blittable_get(&document, "@metadata", 9, &metadata) == OK
+            and blittable_get(&metadata, "@expires", 8, &expires) == OK)
 
 
 cdef StoredDocument read_one(DocumentStore store, str id, ItemForm form):

@@ -86,7 +86,6 @@ cdef struct Program:
     BlittableValue condition           # has the type 0 if every document matches
     Declared* type                     # NULL for dicts
     bint doubts_archived
-    bint doubts_expiring
 
 
 @cython.final

@@ -11,7 +11,7 @@ from pynori_core.base cimport (
     E_NOT_FOUND, OK, Output, Thread, arena_init, arena_release, arena_reset, hash64, output_append, output_byte,
     output_clear, output_init, output_release,
 )
-from pynori_core.conditions cimport TEXT_BYTES_PER_STEP, Evaluation, condition_holds, member_of
+from pynori_core.conditions cimport TEXT_BYTES_PER_STEP, Evaluation, condition_holds
 from pynori_core.documents cimport ITEM_ARCHIVED, Item, Snapshot, Text, Walk, walk_collection_since, walk_next
 from pynori_core.encoding cimport BLITTABLE_ARRAY, BlittableValue, blittable_root
 
@@ -128,7 +128,6 @@ cdef bint object_matches(Evaluator* evaluator, const Item* item) noexcept nogil:
     """Test the condition of a field expression, as the filter `pynori.holds()` does."""
     cdef const Program* program = evaluator.program
     cdef BlittableValue document = evaluator.slots[0]
-    cdef BlittableValue metadata
     cdef bint has_class = program.type != NULL
     cdef Evaluation evaluation = Evaluation(document, evaluator.id, has_class, False, evaluator.steps_left)
     cdef bint fits = not has_class or value_fits(&evaluation, program.type, &document)
@@ -137,9 +136,6 @@ cdef bint object_matches(Evaluator* evaluator, const Item* item) noexcept nogil:
     evaluator.is_undecided |= evaluation.is_undecided or not fits
     if matches and program.doubts_archived:
         evaluator.is_undecided |= item.header.flags & ITEM_ARCHIVED != 0
-    if matches and program.doubts_expiring:
-        metadata = member_of(&document, b"@metadata")
-        evaluator.is_undecided |= member_of(&metadata, b"@expires").type != 0
     return matches
 
 

@@ -23,7 +23,7 @@ cdef class Scan:
     cdef uint64_t next_etag
     cdef uint64_t range_etags          # the width of the next ranges
 
-    def __cinit__(self, DocumentSnapshot snapshot not None, str collection not None, plan, bint may_expire):
+    def __cinit__(self, DocumentSnapshot snapshot not None, str collection not None, plan):
         cdef uint8_t random[16]
         cdef uint32_t index
         self.snapshot = snapshot
@@ -33,7 +33,6 @@ cdef class Scan:
         self.compiled = Compiled()
         self.compiled.compile(plan)
         cdef Program* program = &self.compiled.program
-        program.doubts_expiring = may_expire
         if identifier_random(random):
             memcpy(&program.seed, random, sizeof(uint64_t))
         groups_init(&self.folded, program)

@@ -131,8 +131,10 @@ cdef int begin_write(Env* env, Txn* txn, bint may_wait) noexcept nogil:
         txn.error = env.poison
     elif env.closing:
         error_set(&txn.error, E_CLOSED, "the environment is closing")
-    elif env.read_only:
+    elif env.read_only and not env.takes_private_commits:
         error_set(&txn.error, E_INVALID, "the environment is open for reading only")
+    elif env.read_only and atomic_load64(&env.scratch.used_bytes) > env.scratch_bytes_max:
+        error_set(&txn.error, E_BUSY, "more documents have expired than a reader can hide. Open it once for writing.")
     elif not may_wait and (env.writer_active or (<Member*>env).trimming or has_sealed(env)):
         txn.error.code = E_BUSY
     else:
@@ -145,7 +147,7 @@ cdef int begin_write(Env* env, Txn* txn, bint may_wait) noexcept nogil:
     scratch_reclaim(&env.scratch)
     if atomic_load64(&env.scratch.used_bytes) > env.collect_bytes:
         collect(env)
-    if atomic_load64(&env.scratch.used_bytes) <= budget_allowance(env):
+    if env.read_only or atomic_load64(&env.scratch.used_bytes) <= budget_allowance(env):
         env.scratch.spilling = False
     elif not may_wait:
         checkpoint_start(env)
@@ -192,7 +194,7 @@ cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
     """Reserve room in the journal. After that, only a failing disk can keep the transaction from being durable."""
     cdef Env* env = <Env*>txn.env
     cdef int result = env_make_durable(env, &txn.error)
-    if result != OK:
+    if result != OK or env.read_only:
         return result
     sealed.bound_bytes = record_bound(pages + log_pages(sealed.log_size))
     result = reserve_in_own_journal(env, sealed.bound_bytes, &txn.error)
@@ -425,7 +427,9 @@ cdef void step_locked(Env* env) noexcept nogil:
     if env.poison.code != OK:
         outcome = env.poison
     mutex_unlock(&env.mutex)
-    if outcome.code == OK:
+    if outcome.code == OK and env.read_only:
+        publish(env, &sealed)      # A private commit is not logged.
+    elif outcome.code == OK:
         if write_record(env, &sealed, &outcome) == OK:
             budget_count(env, sealed.first)
             publish(env, &sealed)

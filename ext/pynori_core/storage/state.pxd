@@ -66,6 +66,7 @@ cdef struct Env:
     bint own_disk
     bint locked                    # a disk that is not our own
     bint read_only
+    bint takes_private_commits     # It is read-only, but takes commits that stay in memory.
     Pager pager
     Scratch scratch
     Journal journal

@@ -283,7 +283,9 @@ cdef bint grow_file(Txn* txn, uint32_t count) noexcept nogil:
         start = (start // BITMAP_PAGES + 1) * BITMAP_PAGES
     if start % BITMAP_PAGES == 0:
         start += 1
-    if pager_grow(&env.pager, start + count, &txn.error) != OK:
+    if env.read_only:              # The new pages of a private commit have versions, so the map is not touched.
+        env.pager.file_pages = max(env.pager.file_pages, start + count)
+    elif pager_grow(&env.pager, start + count, &txn.error) != OK:
         return False
     txn.map_base = env.pager.map.base
     txn.map_pages = env.pager.file_pages

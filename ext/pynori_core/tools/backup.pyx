@@ -226,7 +226,7 @@ cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
     if identifier_spelling(item.id, header.id_size, key, key_size, &spelling):
         cover.spelling = spelling
         cover.flags |= COVER_SPELLING
-    cdef int code = table_index_put(&copier.tables.items, INDEX_ID, key, key_size, &entry)
+    cdef int code = table_index_put(&copier.tables.items, INDEX_ID, key, key_size, &entry) or copy_expiry(copier, item)
     return code if code != OK else join_sets(copier, item)
 
 

@@ -38,6 +38,9 @@ from pynori_core.trees cimport (
     scan_start, set_add, set_contains, set_members, set_next, set_remove, table_append, table_delete, table_find,
     table_index_put, table_row_offset, tree_get, tree_get64, tree_put, tree_reserve,
 )
+from pynori_core.values cimport (
+    Schedule, schedule_begin, schedule_follow_item, schedule_position_read, schedule_position_write,
+)
 
 cdef extern from "pynori_disk.h":
     int sync_descriptor "pyn_sync"(int descriptor, bint full) noexcept nogil
@@ -60,6 +63,7 @@ cdef struct Copier:
     uint64_t rows
     uint64_t size_bytes
     Compression compression
+    Schedule schedule                  # of the target's expiries
     ErrorDetail error
 
 
@@ -71,6 +75,7 @@ cdef int copier_begin(Copier* copier) noexcept nogil:
         copier.error = copier.txn.error
         return code
     tables_bind(copier.known, &copier.txn, &copier.tables)
+    schedule_begin(&copier.schedule, &copier.txn)
     copier.txn.user_txn_first = copier.user_txn
     # Without a number there is nothing to say: first > last.
     copier.txn.user_txn_last = copier.user_txn if copier.user_txn else 0
@@ -126,6 +131,10 @@ cdef void cover_set_size(Cover* cover, uint64_t row_size) noexcept nogil:
         cover.flags |= COVER_LARGE
 
 
+cdef inline int copy_expiry(Copier* copier, const Item* item) noexcept nogil:
+    return OK if kind_extends(item.header.kind) else schedule_follow_item(&copier.schedule, item)
+
+
 # ---- the copy of one snapshot
 
 cdef int copy_row(Copier* copier, uint64_t etag, const Value* row) noexcept nogil:
@@ -141,7 +150,7 @@ cdef int copy_row(Copier* copier, uint64_t etag, const Value* row) noexcept nogi
     if place == NULL:
         return copier.txn.error.code or E_INVALID
     row_fill(place, &item, body)
-    return compression_train(&copier.compression) or copier_wrote(copier, size)
+    return copy_expiry(copier, &item) or compression_train(&copier.compression) or copier_wrote(copier, size)
 
 
 cdef int copy_rows(Copier* copier) noexcept nogil:
@@ -243,8 +252,16 @@ cdef int copy_records(Copier* copier) noexcept nogil:
     return code or copy_tree(copier, &copier.source.tables.database, copy_database_entry, has_dictionaries=True)
 
 
+cdef int copy_schedule_position(Copier* copier) noexcept nogil:
+    cdef Schedule source
+    cdef uint64_t position
+    schedule_begin(&source, &copier.source.txn)
+    cdef int code = schedule_position_read(&source, &position)
+    return schedule_position_write(&copier.schedule, position) if code == OK and position else code
+
+
 cdef int copy_all(Copier* copier) noexcept nogil:
-    cdef int code = copy_rows(copier)
+    cdef int code = copy_rows(copier) or copy_schedule_position(copier)
     if code == OK:
         code = copy_tree(copier, &copier.source.tables.items.indexes[INDEX_ID], copy_index_entry)
     if code == OK:
@@ -329,8 +346,8 @@ cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept no
     if place == NULL:
         return copier.txn.error.code if copier.txn.error.code != OK else E_INVALID
     row_fill(place, &item, body)
-    code = OK
-    if entry.row_id == etag:       # else it is a version, and a newer one follows
+    code = copy_expiry(copier, &item)
+    if code == OK and entry.row_id == etag:  # else it is a version, and a newer one follows
         entry.page = page
         cover_set_size(<Cover*>entry.cover, size)
         cover_set_offset(<Cover*>entry.cover, offset)

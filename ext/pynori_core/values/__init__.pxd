@@ -40,7 +40,7 @@ cdef enum KeyForm:
 cdef enum ValueFlag:                   # what is known of the values that were read; the first four are stored
     IS_SHORTENED = 1
     IS_FANNED_OUT = 2                  # It is an item of a list, or was found through one.
-    IS_CONDITIONAL = 4                 # Its document is archived or has a time of expiration.
+    IS_CONDITIONAL = 4                 # Its document is archived.
     LACKS_SCALAR = 8                   # It is null, a list or an object.
     IS_IRREGULAR = 16                  # Only the application's class can say what it means.
 
@@ -112,6 +112,7 @@ cdef enum IndexAction:
     ACTION_FILL
     ACTION_TOUCH
     ACTION_DROP
+    ACTION_FILL_SCHEDULE               # concerns no index, but the schedule of expiries
 
 cdef packed struct IndexOrder:         # the body of a command for the writer; a collection's key follows, then the rest
     uint8_t action                     # IndexAction
@@ -169,7 +170,6 @@ cdef struct FindPlan:
     FindMode mode
     uint64_t take
     uint64_t count_max
-    int64_t horizon                    # ticks. A document that expires later counts as present. 0: none does
 
 cdef struct Page:
     KeyList sorted                     # may have more than the page, until it is trimmed
@@ -303,3 +303,21 @@ cdef int finder_step(Finder* finder) noexcept nogil                    # E_BUSY:
 cdef size_t finder_row_count(const Finder* finder) noexcept nogil
 cdef int finder_row(Finder* finder, size_t position, Item* item) noexcept nogil
 cdef void finder_release(Finder* finder) noexcept nogil
+
+# ---- the schedule of expiries
+
+cdef struct Schedule:                  # bound to one transaction
+    Txn* txn
+    bint is_sought                     # `is_open` says whether the tree exists.
+    bint is_open
+    Tree tree
+
+# Call it again after a rollback, which may have removed the tree.
+cdef void schedule_begin(Schedule* schedule, Txn* txn) noexcept nogil
+# Change the entry of an id for its new version. A deletion or a conflict has an empty body.
+cdef int schedule_follow(Schedule* schedule, Text id_key, Text body) noexcept nogil
+cdef int schedule_follow_item(Schedule* schedule, const Item* item) noexcept nogil
+# Give the next documents after the position their entries. The position is UINT64_MAX once all have them.
+cdef int schedule_fill(Schedule* schedule, DocumentTables* tables) noexcept nogil
+cdef int schedule_position_read(Schedule* schedule, uint64_t* position) noexcept nogil
+cdef int schedule_position_write(Schedule* schedule, uint64_t position) noexcept nogil

@@ -1,6 +1,6 @@
 """Value indexes, and the finds that use them. A collection is named by its key, which is its name in lower case."""
 
-from pynori_core.documents import Batch, DocumentSnapshot
+from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, StoredDocument
 from pynori_core.encoding import Document
 from pynori_core.storage import ReadTxn, WriteTxn
 
@@ -51,3 +51,15 @@ class Find:
         """Return the ids of the results of a finished find, in order."""
     def sort_keys(self) -> list[bytes]:
         """Return a key for each of those, by which the results of several shards are merged."""
+
+NEVER_DUE: int
+
+def schedule_fill_batch() -> Batch: ...
+def due_documents(
+    snapshot: DocumentSnapshot, by_ttl: bool, after: bytes, until_ticks: int, count_max: int
+) -> list[tuple[bytes, StoredDocument]]: ...
+
+class ScheduleReader:
+    def __init__(self, store: DocumentStore) -> None: ...
+    def first_ticks(self, is_configured: bool) -> int: ...
+    def needs_fill(self) -> bool: ...

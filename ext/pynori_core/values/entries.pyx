@@ -9,7 +9,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.string cimport memcpy
 
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_append, output_byte, output_clear, store32_be
-from pynori_core.conditions cimport member_of, root_of
+from pynori_core.conditions cimport root_of
 from pynori_core.documents cimport INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, DocumentTables, Item, Text, item_decode
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.trees cimport (
@@ -29,11 +29,6 @@ cdef void entry_prefix_append(Output* output, uint32_t number, Section section) 
     output_append(output, prefix, ENTRY_PREFIX_SIZE)
 
 
-cdef inline BlittableValue expiration_of(const BlittableValue* document) noexcept nogil:
-    cdef BlittableValue metadata = member_of(document, b"@metadata")
-    return member_of(&metadata, b"@expires")
-
-
 cdef int entries_read(Output* entries, const IndexRecord* index, IndexedVersion version, Text id_key,
                       Output* values) noexcept nogil:
     cdef BlittableValue document = root_of(version.body.data, version.body.size)
@@ -41,8 +36,7 @@ cdef int entries_read(Output* entries, const IndexRecord* index, IndexedVersion 
     cdef const Column* column = <const Column*>columns.data
     cdef size_t offsets[RULE_COLUMNS_MAX]
     cdef ColumnValues read
-    cdef bint is_conditional = version.flags & ITEM_ARCHIVED or expiration_of(&document).type != 0
-    cdef int value_flags = IS_CONDITIONAL if is_conditional else 0
+    cdef int value_flags = IS_CONDITIONAL if version.flags & ITEM_ARCHIVED else 0
     cdef int column_count = 0
     cdef int list_position = 0
     cdef size_t entry_count = 1

@@ -6,7 +6,7 @@ A verdict depends only on the plan and the document, so a scan and every index g
 from libc.stdint cimport int64_t, uint32_t, uint64_t
 
 from pynori_core.base cimport E_INVALID, E_NO_MEMORY, OK, Arena, Output, arena_take, output_clear
-from pynori_core.conditions cimport Evaluation, condition_holds, element_of, iso_ticks, member_of, root_of, type_fits
+from pynori_core.conditions cimport Evaluation, condition_holds, element_of, member_of, root_of, type_fits
 from pynori_core.documents cimport ITEM_ARCHIVED, Item, Text
 from pynori_core.encoding cimport BLITTABLE_ARRAY, BLITTABLE_TRUE, BlittableValue, blittable_count
 
@@ -35,7 +35,6 @@ cdef int plan_read(FindPlan* plan, const BlittableValue* root, Arena* arena, Out
     plan.takes_archived = member_of(root, b"TakesArchived").type == BLITTABLE_TRUE
     plan.take = <uint64_t>max(member_of(root, b"Take").integer, 0)
     plan.count_max = <uint64_t>max(member_of(root, b"CountMax").integer, 0)
-    plan.horizon = member_of(root, b"Horizon").integer
     plan.branch_count = blittable_count(&branches)
     output_clear(work)
     if (not FIND_PAGE <= mode <= FIND_DOUBTS or branches.type != BLITTABLE_ARRAY or plan.branch_count > BRANCHES_MAX
@@ -99,7 +98,7 @@ cdef Verdict plan_judge(const FindPlan* plan, const Item* item, Output* work) no
     cdef bint is_hidden = item.header.flags & ITEM_ARCHIVED != 0 and not plan.takes_archived
     cdef Placement placement = IS_OUTSIDE if is_hidden else plan_place(plan, &document, id, work)
     cdef Evaluation evaluation
-    cdef bint holds, has_zone
+    cdef bint holds
     if placement == IS_OUTSIDE:
         return NO_MATCH
     if placement == MAY_BE_WITHIN and plan.is_exact:
@@ -113,7 +112,4 @@ cdef Verdict plan_judge(const FindPlan* plan, const Item* item, Output* work) no
             return UNCERTAIN_MATCH
         if not holds:
             return NO_MATCH
-    cdef BlittableValue expiration = expiration_of(&document)
-    if expiration.type != 0 and not 0 < plan.horizon < iso_ticks(&expiration, &has_zone):
-        return UNCERTAIN_MATCH
     return CERTAIN_MATCH

@@ -34,7 +34,6 @@ cdef class DocumentWriter:
     cdef public object growth_refused  # None, or why batches that carry documents are refused: no room on the disk
     cdef object validate               # None, or a function that gets a batch, and raises to refuse it
     cdef object validated              # None, or the CollectionFilter that says which batches it gets
-    cdef object expiry_clock           # None while expiration is disabled, or a function that returns the host's ticks
     cdef object gate                   # None, or the Gate into which the merger points
     cdef dict filter_keys              # all bytes that the Writer was given a pointer to, since it may still read them
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none

@@ -29,7 +29,6 @@ from pynori_core.documents cimport (
 
 cdef enum:
     CLOSE_LOOK_US = 50                 # how often a close looks for calls that are still leaving
-    HOST_CLOCK_STEP_TICKS = 10         # Python's timestamps have microseconds.
 
 
 cdef int sink_open(Sink* sink) except -1:
@@ -230,15 +229,6 @@ cdef object refusal(int code):
     return error_exception(&error)
 
 
-cdef int follow_host_clock(Writer* writer, object clock) except -1:
-    """Make the writer judge expiry by the time of the sweeps, also where a program's tests have replaced that clock."""
-    cdef uint64_t earliest = timestamp_now() - HOST_CLOCK_STEP_TICKS
-    cdef uint64_t host_now = clock()
-    cdef bint is_system_time = earliest <= host_now <= timestamp_now() + HOST_CLOCK_STEP_TICKS
-    atomic_store64(&writer.host_now, 0 if is_system_time else host_now)
-    return 0
-
-
 @cython.final
 @cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentWriter:
@@ -291,8 +281,6 @@ cdef class DocumentWriter:
         if self.validated is not None and not skips_validation:
             if (<CollectionFilter>self.validated).selected_size(batch):
                 self.validate(batch)
-        if self.expiry_clock is not None:
-            follow_host_clock(merger.writer, self.expiry_clock)
         user = user_create(batch.records.data, batch.records.size, <unsigned int>batch.count)
         if user == NULL:
             raise MemoryError
@@ -514,13 +502,6 @@ cdef class DocumentWriter:
         given = self.filter_keys.setdefault(given, given)
         cdef Merger* merger = self.enter()
         atomic_store_pointer(&merger.writer.compression_rule, <char*>given)
-        atomic_add32(&self.inside, <uint32_t>-1)
-
-    def enable_expiration(self, clock):
-        """Let a document count as gone once the ticks of `clock()` reach its `@expires`. None disables that."""
-        cdef Merger* merger = self.enter()
-        self.expiry_clock = clock
-        atomic_store32(&merger.writer.expires, clock is not None)
         atomic_add32(&self.inside, <uint32_t>-1)
 
     def exempt_versions_before(self, uint64_t ticks):

@@ -1,6 +1,6 @@
 """Reports the documents that share a unique value, from the marks in the index of the rule (`values/entries.pyx`)."""
 
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t
 
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
 from pynori_core.documents cimport DocumentSnapshot, Item, Snapshot, Text, snapshot_exception, snapshot_view
@@ -15,7 +15,7 @@ from pynori_core.encoding import blittable_bytes
 
 
 def marked_documents(DocumentSnapshot snapshot not None, bytes collection_key not None, bytes rule_json not None,
-                     uint64_t now, Py_ssize_t count_max):
+                     Py_ssize_t count_max):
     cdef bytes encoded = blittable_bytes(rule_json)
     cdef BlittableValue rule = root_of(encoded, len(encoded))
     cdef uint8_t prefix[ENTRY_PREFIX_SIZE]
@@ -36,7 +36,7 @@ def marked_documents(DocumentSnapshot snapshot not None, bytes collection_key no
             cursor_init(&marks, &tree)
             code = stay_within(cursor_seek(&marks, prefix, ENTRY_PREFIX_SIZE), &marks, prefix, ENTRY_PREFIX_SIZE)
         while code == OK and len(documents) < count_max:
-            code = mark_read(&view, &marks, &rule, now, documents, count_max)
+            code = mark_read(&view, &marks, &rule, documents, count_max)
             code = code or stay_within(cursor_next(&marks), &marks, prefix, ENTRY_PREFIX_SIZE)
         if code != OK and code != E_NOT_FOUND:
             raise snapshot_exception(&view, code)
@@ -46,7 +46,7 @@ def marked_documents(DocumentSnapshot snapshot not None, bytes collection_key no
     return documents
 
 
-cdef int mark_read(Snapshot* view, const Cursor* mark, const BlittableValue* rule, uint64_t now, list documents,
+cdef int mark_read(Snapshot* view, const Cursor* mark, const BlittableValue* rule, list documents,
                    Py_ssize_t count_max) except -1:
     """Append the id and the value of each document with the key of a mark. Return an error code."""
     cdef bytearray key = bytearray(mark.key[:mark.key_size])
@@ -65,7 +65,7 @@ cdef int mark_read(Snapshot* view, const Cursor* mark, const BlittableValue* rul
             if code != OK:
                 break
             document = root_of(item.body, item.body_size)
-            is_owner = unique_value_read(rule, &document, &value) == HOLDS_VALUE and not has_expired(&document, now)
+            is_owner = unique_value_read(rule, &document, &value) == HOLDS_VALUE
             documents.append((item.id[:item.header.id_size].decode(), value.data[:value.size] if is_owner else b""))
             code = stay_within(cursor_next(&cursor), &cursor, prefix, len(key))
     finally:

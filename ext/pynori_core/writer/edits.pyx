@@ -227,7 +227,7 @@ cdef int edit_candidate(Writer* writer, Edit* edit, const Command* command, Outp
 cdef bint edit_matches(Writer* writer, Edit* edit, const Item* item) noexcept nogil:
     cdef Evaluation* evaluation = &edit.evaluation
     evaluation_turn_to(evaluation, item)
-    if item.header.flags & ITEM_FROM_INDEX or has_expired(&evaluation.document, expiration_now(writer)):
+    if item.header.flags & ITEM_FROM_INDEX:
         return give_up(evaluation)
     if not edit_fits(edit, evaluation.document):
         return False

@@ -54,9 +54,10 @@ cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collec
 
 cdef inline int document_append(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                 Origin origin) noexcept nogil:
-    """Store a version whose body and flags are final, with its entries in the value indexes."""
+    """Store a version whose body and flags are final, with its entries in the value indexes and the schedule."""
     cdef bint may_refuse = origin == MADE_HERE and not subject.flags & ITEM_FROM_INDEX
     cdef int code = values_follow(writer, subject, collection, may_refuse)
+    code = code or expiry_follow(writer, subject, subject.body_size)
     return code or row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
 
 

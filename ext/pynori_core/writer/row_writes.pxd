@@ -16,6 +16,7 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.storage cimport Txn
 from pynori_core.trees cimport Finger, IndexEntry, Tree
+from pynori_core.values cimport Schedule
 
 cdef enum:
     WRITER_COLLECTIONS = 32            # remembered during a transaction; the oldest makes room
@@ -105,8 +106,6 @@ cdef struct Writer:
     Output answer                      # of the command of an extension
     Output scratch                     # for the hooks of extensions
     int vector_count                   # entries of `vector` after an extension was written
-    uint32_t expires                   # expiration is enabled; atomic
-    uint64_t host_now                  # ticks by which expiry is judged if the host has another clock, or 0; atomic
     bint is_strong                     # Commits pass a gate, and the other members repeat only their rows.
     bint names_sequence                # New versions are made under the id of a strong database's sequence.
     uint8_t author_id[16]              # under which new versions are made: that one, or else this instance's
@@ -116,6 +115,7 @@ cdef struct Writer:
     Output* new_receipts               # where the gate collects the receipts of the transaction
     ValueState values
     UniqueState unique
+    Schedule schedule
     void* compression_rule             # the size (u32) and the bytes of the host's rule; atomic. NULL: the stored one
     Compression compression
 

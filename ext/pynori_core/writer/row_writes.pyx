@@ -38,6 +38,7 @@ from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
     table_row, table_use_fingers, tree_get64,
 )
+from pynori_core.values cimport schedule_begin
 
 cdef enum:
     MAKE_ID_TRIES_MAX = 20000          # with steps that grow, they pass over ten billion ids that are taken
@@ -146,6 +147,7 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
     writer.next_collection = 0
     writer.values.presence = TREE_UNKNOWN
     writer.values.collection = 0
+    schedule_begin(&writer.schedule, writer_txn(writer))
     writer.known_count = 0
     writer.known_dirty = False
     cdef int code = state_read(&writer.tables, &writer.state)

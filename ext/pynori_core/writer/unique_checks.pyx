@@ -1,8 +1,6 @@
 """Refuses a batch that gives a document the unique value of another one, its *owner*.
 
-An expired owner has given up its value, and is deleted with the batch. After a trial, which is rolled back, the next
-sweep deletes it. The description of a refusal is too long for an ErrorDetail, so it takes the place of the batch's
-results, as JSON.
+The description of a refusal is too long for an ErrorDetail, so it takes the place of the batch's results, as JSON.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -10,10 +8,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from pynori_core.base cimport (
     E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, error_set, output_append, output_byte, output_clear,
 )
-from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, INDEX_ID, ITEM_ARCHIVED, ITEM_DOCUMENT, CommandFailure, DocumentTables, Item, Text,
-    identifier_key, item_decode,
-)
+from pynori_core.documents cimport INDEX_ID, ITEM_DOCUMENT, CommandFailure, DocumentTables, Item, Text, item_decode
 from pynori_core.encoding cimport (
     BLITTABLE_NULL, BlittableValue, blittable_count, blittable_string, json_write, json_write_string,
 )
@@ -31,8 +26,6 @@ cdef enum:
 cdef struct Owners:                    # the other documents that have a value
     int live_count                     # up to two
     Item live                          # the first of them
-    size_t expired_key_size            # 0: none has expired
-    uint8_t expired_key[ID_KEY_SIZE_MAX]
 
 
 cdef int document_find(DocumentTables* tables, const uint8_t* key, size_t key_size, Item* item) noexcept nogil:
@@ -68,17 +61,16 @@ cdef int value_key_read(Writer* writer, const BlittableValue* rule, uint32_t col
 
 cdef int owners_find(Writer* writer, const BlittableValue* rule, uint32_t collection, Text body, uint64_t taker_etag,
                      Owners* owners) noexcept nogil:
-    """Find the owners of `writer.unique.value`, other than the document that takes it. Stop at an expired one."""
+    """Find the owners of `writer.unique.value`, other than the document that takes it."""
     cdef Cursor cursor
     cdef Item item
     cdef Text key
     owners.live_count = 0
-    owners.expired_key_size = 0
     cdef int code = value_key_read(writer, rule, collection, body, &key)
     if code == OK:
         cursor_init(&cursor, &writer.values.tree)
         code = stay_within(cursor_seek(&cursor, key.data, key.size), &cursor, key.data, key.size)
-    while code == OK and owners.live_count < 2 and owners.expired_key_size == 0:
+    while code == OK and owners.live_count < 2:
         code = entry_document(&writer.tables, &cursor, &item)
         if code == OK and item.etag != taker_etag:
             code = owner_count(writer, rule, &item, owners)
@@ -92,26 +84,10 @@ cdef int owner_count(Writer* writer, const BlittableValue* rule, const Item* ite
     cdef Output* value = &writer.unique.other_value
     if unique_value_read(rule, &document, value) != HOLDS_VALUE or not are_same_bytes(value, &writer.unique.value):
         return value.failure
-    if has_expired(&document, expiration_now(writer)):
-        owners.expired_key_size = identifier_key(item.id, item.header.id_size, owners.expired_key)
-        return OK
     if owners.live_count == 0:
         owners.live = item[0]
     owners.live_count += 1
     return OK
-
-
-cdef int expired_delete(Writer* writer, const uint8_t* key, size_t key_size) noexcept nogil:
-    cdef Subject subject
-    subject_begin(writer, &subject, key, key_size, key, key_size)
-    subject.flags = ITEM_ARCHIVED          # On a deletion, it marks an expiry.
-    cdef int code = subject_find(writer, &subject) or subject_keep_spelling(writer, &subject)
-    if code != OK:
-        return code
-    cdef int vector_count = vector_own(writer, &subject, NULL, 0)
-    if vector_count < 0:
-        return -vector_count
-    return document_write(writer, &subject, subject.cover.collection, vector_count, MADE_HERE)
 
 
 cdef int unique_check(Writer* writer, Output* results, CommandFailure* failure) noexcept nogil:
@@ -121,7 +97,7 @@ cdef int unique_check(Writer* writer, Output* results, CommandFailure* failure) 
     cdef size_t offset = 0
     cdef int code = OK
     while code == OK and offset < suspects.size:
-        suspect = <const Suspect*>(suspects.data + offset)  # The deletions below add none.
+        suspect = <const Suspect*>(suspects.data + offset)
         offset += sizeof(Suspect) + suspect.key_size
         failure.command = suspect.command_index
         code = suspect_check(writer, suspect, results, failure)
@@ -136,29 +112,27 @@ cdef int suspect_check(Writer* writer, const Suspect* suspect, Output* results, 
     cdef Owners owners
     cdef Item item
     cdef int code = unique_rules_of(writer, suspect.collection, &rules)
-    while code == OK:                      # once more after each expired owner
-        code = document_find(&writer.tables, <const uint8_t*>(suspect + 1), suspect.key_size, &item)
-        if code != OK or item.header.collection != suspect.collection:
-            return OK if code == E_NOT_FOUND else code
-        rule = element_of(&rules, suspect.rule_index)
-        document = root_of(item.body, item.body_size)
-        holding = unique_value_read(&rule, &document, &writer.unique.value)
-        if holding == HOLDS_NOTHING:
-            return OK
-        if holding == HOLDS_CONTAINER:
-            return unique_refuse(&rule, &document, NULL, results, failure)
-        if is_set_aside(writer, rule_id_of(&rule)):
-            return refuse_unbuilt(writer, &rule, failure)
-        code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection,
-                                                          Text(item.body, item.body_size), item.etag, &owners)
-        if code != OK:
-            return code
-        if owners.live_count == 0 and is_suspended(&rule):
-            return refuse_suspended(&rule, failure)
-        if owners.expired_key_size == 0:
-            return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
-        code = expired_delete(writer, owners.expired_key, owners.expired_key_size)
-    return code
+    if code != OK:
+        return code
+    code = document_find(&writer.tables, <const uint8_t*>(suspect + 1), suspect.key_size, &item)
+    if code != OK or item.header.collection != suspect.collection:
+        return OK if code == E_NOT_FOUND else code
+    rule = element_of(&rules, suspect.rule_index)
+    document = root_of(item.body, item.body_size)
+    holding = unique_value_read(&rule, &document, &writer.unique.value)
+    if holding == HOLDS_NOTHING:
+        return OK
+    if holding == HOLDS_CONTAINER:
+        return unique_refuse(&rule, &document, NULL, results, failure)
+    if is_set_aside(writer, rule_id_of(&rule)):
+        return refuse_unbuilt(writer, &rule, failure)
+    code = writer.unique.value.failure or owners_find(writer, &rule, suspect.collection,
+                                                      Text(item.body, item.body_size), item.etag, &owners)
+    if code != OK:
+        return code
+    if owners.live_count == 0 and is_suspended(&rule):
+        return refuse_suspended(&rule, failure)
+    return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
 
 
 cdef int refuse_unbuilt(Writer* writer, const BlittableValue* rule, CommandFailure* failure) noexcept nogil:

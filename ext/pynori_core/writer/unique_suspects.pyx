@@ -7,8 +7,8 @@ Nothing is refused here. A write that takes a value which has other entries beco
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memset
 
-from pynori_core.base cimport OK, Output, atomic_load32, atomic_load64, load64, output_append
-from pynori_core.documents cimport ID_KEY_SIZE_MAX, TICKS_MAX
+from pynori_core.base cimport OK, Output, load64, output_append
+from pynori_core.documents cimport ID_KEY_SIZE_MAX
 from pynori_core.encoding cimport BLITTABLE_TRUE, BlittableValue, blittable_count, blittable_get
 from pynori_core.values cimport collection_key_read
 
@@ -39,13 +39,6 @@ cdef inline bint is_suspended(const BlittableValue* rule) noexcept nogil:
 
 cdef inline bint are_same_bytes(const Output* first, const Output* second) noexcept nogil:
     return first.size == second.size and (first.size == 0 or not memcmp(first.data, second.data, first.size))
-
-
-cdef inline uint64_t expiration_now(Writer* writer) noexcept nogil:
-    """Return the time for `has_expired`."""
-    if not atomic_load32(&writer.expires):
-        return 0
-    return atomic_load64(&writer.host_now) or writer.now
 
 
 cdef int unique_rules_of(Writer* writer, uint32_t collection, BlittableValue* rules) noexcept nogil:
@@ -92,13 +85,10 @@ cdef bint is_suspect(Writer* writer, const Subject* subject, const BlittableValu
     """A write that keeps its value is no suspect, so that existing duplicates can be changed in other ways."""
     cdef Holding held = unique_value_read(rule, before, &writer.unique.other_value)
     cdef Holding holds = unique_value_read(rule, after, &writer.unique.value)
-    cdef uint64_t now = expiration_now(writer)
     if holds != HOLDS_VALUE:
         return holds == HOLDS_CONTAINER and held != HOLDS_CONTAINER
     if held == HOLDS_VALUE and are_same_bytes(&writer.unique.other_value, &writer.unique.value):
-        # An expired document has given up its value, so a renewal takes it again.
-        writer.unique.has_taken_value |= now != 0 and has_expired(before, TICKS_MAX)  # perhaps just after a trial
-        return has_expired(before, now) and not has_expired(after, now)
+        return False
     writer.unique.has_taken_value = True
     # The value before may have had the same key, and then no entry has changed.
     if is_shared or before.type != 0 or is_set_aside(writer, rule_id_of(rule)):

@@ -5,7 +5,7 @@ are the same number, so 1 equals 1.0. A document has no value if one of the rule
 Documents with equal values have equal keys in the index of the rule, but not the reverse.
 """
 
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memset
 
 from pynori_core.base cimport Output, output_append, output_byte, output_clear, output_reserve
@@ -39,17 +39,6 @@ cdef BlittableValue value_at(const BlittableValue* document, const BlittableValu
         memset(&value, 0, sizeof(BlittableValue))
         blittable_get(&container, <const char*>name, name_size, &value)
     return value
-
-
-cdef bint has_expired(const BlittableValue* document, uint64_t now) noexcept nogil:
-    """Return whether the `@expires` of a document has come. `now` is 0 while expiration is disabled."""
-    cdef BlittableValue metadata, expires
-    cdef bint has_zone
-    if now == 0:
-        return False
-    metadata = member_of(document, b"@metadata")
-    expires = member_of(&metadata, b"@expires")
-    return 0 <= iso_ticks(&expires, &has_zone) <= <int64_t>now
 
 
 # ---- values

@@ -1,9 +1,9 @@
 """Checks the condition of an upsert: its put replaces the owner of a unique value, or there is no owner."""
 
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t
 from libc.string cimport memset
 
-from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, Output, error_set, output_append, output_clear
+from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_append, output_clear
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_PUT, Batch, Command, CommandFailure, CommandHeader, Item, ResultHeader, Text,
     command_decode,
@@ -66,8 +66,7 @@ cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const 
     cdef Subject subject
     cdef Owners owners
     cdef Item stored
-    cdef int code = collection_resolve(writer, command, &collection) or free_expired_id(writer, command, collection)
-    code = code or subject_start(writer, command, &subject)
+    cdef int code = collection_resolve(writer, command, &collection) or subject_start(writer, command, &subject)
     if code != OK or unique_value_read(&rule, &document, &writer.unique.value) != HOLDS_VALUE:
         return code
     owners.live_count = 0
@@ -79,28 +78,8 @@ cdef int put_owner_check(Writer* writer, const BlittableValue* condition, const 
         return kept_field_check(writer, condition, root_of(stored.body, stored.body_size), document, failure)
     if code == OK and replaces:
         return refuse_outdated(failure)
-    while code == OK:                      # once more after each expired owner
-        unique_value_read(&rule, &document, &writer.unique.value)
-        code = writer.unique.value.failure or owners_find(writer, &rule, collection, body, stored.etag, &owners)
-        if code == OK and owners.expired_key_size == 0:
-            return unique_refuse(&rule, &document, &owners, results, failure) if owners.live_count else OK
-        code = code or expired_delete(writer, owners.expired_key, owners.expired_key_size)
-    return code
-
-
-cdef int free_expired_id(Writer* writer, const Command* command, uint32_t collection) noexcept nogil:
-    """Delete an expired document under the id of a put, so that the new one does not inherit its extensions."""
-    cdef uint64_t now = expiration_now(writer)
-    cdef Item item
-    if now == 0:
-        return OK
-    cdef int code = document_find(&writer.tables, command.key, command.header.key_size, &item)
-    if code != OK:
-        return OK if code == E_NOT_FOUND else code
-    cdef BlittableValue document = root_of(item.body, item.body_size)
-    if item.header.collection != collection or not has_expired(&document, now):
-        return OK
-    return expired_delete(writer, command.key, command.header.key_size)
+    code = code or owners_find(writer, &rule, collection, body, stored.etag, &owners)
+    return unique_refuse(&rule, &document, &owners, results, failure) if code == OK and owners.live_count else code
 
 
 cdef void kept_field_write(const BlittableValue* condition, BlittableValue document, Output* json) noexcept nogil:

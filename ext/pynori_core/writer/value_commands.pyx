@@ -10,8 +10,8 @@ from pynori_core.base cimport E_NOT_FOUND, OK, Output, load64
 from pynori_core.documents cimport Command, Text
 from pynori_core.trees cimport SET_ALL, set_contains
 from pynori_core.values cimport (
-    ACTION_DEFINE, ACTION_DROP, ACTION_TOUCH, INDEX_BUILDING, Entry, IndexOrder, IndexRecord, entry_add,
-    entry_key, index_define, index_drop_step, record_read, record_write,
+    ACTION_DEFINE, ACTION_DROP, ACTION_FILL_SCHEDULE, ACTION_TOUCH, INDEX_BUILDING, Entry, IndexOrder, IndexRecord,
+    entry_add, entry_key, index_define, index_drop_step, record_read, record_write, schedule_fill,
 )
 
 cdef enum:
@@ -24,6 +24,8 @@ cdef int index_command_execute(Writer* writer, const Command* command, Output* r
     cdef Text payload = Text(collection_key.data + collection_key.size,
                              command.header.body_size - sizeof(IndexOrder) - collection_key.size)
     cdef ValueState* values = &writer.values
+    if order.action == ACTION_FILL_SCHEDULE:
+        return schedule_fill(&writer.schedule, &writer.tables) or result_nothing(command, results)
     cdef int code = values_tree_create(writer)
     if order.action == ACTION_DEFINE:
         code = code or index_define(&values.tree, collection_key, payload, 0, &values.record)

@@ -11,7 +11,8 @@ from pynori_core.documents cimport ID_KEY_SIZE_MAX, Item, Text
 from pynori_core.encoding cimport BlittableValue
 from pynori_core.values cimport (
     INDEX_BUILT, INDEX_DROPPING, Entry, IndexedVersion, IndexRecord, RecordWalk, collection_key_read, entries_read,
-    entry_add, entry_key, entry_remove, indexed_version, records_first, records_next, values_create, values_open,
+    entry_add, entry_key, entry_remove, indexed_version, records_first, records_next, schedule_follow, values_create,
+    values_open,
 )
 
 
@@ -141,3 +142,8 @@ cdef int entries_write(ValueState* values, const IndexRecord* index, bint* is_sh
         offset += sizeof(Entry) + entry.key_size
         code = entry_add(&values.tree, index, Text(entry_key(entry), entry.key_size), entry.value, is_shared)
     return code
+
+
+cdef inline int expiry_follow(Writer* writer, const Subject* subject, size_t body_size) noexcept nogil:
+    """Change the schedule of expiries for a version that is about to be written. A conflict has the size 0."""
+    return schedule_follow(&writer.schedule, Text(subject.key, subject.key_size), Text(subject.body, body_size))

@@ -537,7 +537,7 @@ cdef int store_first(Writer* writer, Subject* subject, Version* version, uint64_
     content_of_version(version, &content)
     memcpy(writer.vector, version.vector, <size_t>version.vector_count * sizeof(VectorEntry))
     if code == OK:
-        code = values_release(writer, subject) or row_retire(writer, subject)
+        code = values_release(writer, subject) or expiry_follow(writer, subject, 0) or row_retire(writer, subject)
     subject_take(subject, version, version.flags)
     content_give(writer, subject, &content, version.vector_count)
     etag[0] = subject.etag

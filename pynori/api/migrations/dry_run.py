@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import count
@@ -64,9 +64,6 @@ class _Overlay(Source):
         if (row := self._find(key)) is not None:
             return version_of(*row)
         return self._prefetched[key] if key in self._prefetched else super().load([key])[key]
-
-    def _settle_expiry(self, versions: list[Stored]) -> Iterable[str]:
-        return [stored.id for stored in versions]
 
     def generate_id(self, prefix: str) -> str:
         return f"{prefix}new-{next(self._numbers)}"

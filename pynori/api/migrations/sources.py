@@ -7,18 +7,16 @@ that in bounded memory. It creates an unlinked file only when its cache is full.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from itertools import chain, count, islice
 from typing import Final
 
 from pynori.api.backend import Load
 from pynori.api.connected import Connected
-from pynori.api.document import is_due
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.api.results import read_answer, received
-from pynori.runtime.time.clock import DeletionClock
 
 Entry = tuple[str, int]  # a key, and the size of its document
 _CHUNK_ENTRIES: Final = 400  # Old versions of SQLite allow 999 parameters.
@@ -54,7 +52,7 @@ class Source:
                 return
 
     def load(self, keys: Sequence[str]) -> dict[str, Stored | None]:
-        """Return the latest version for each key, or None if the document is missing or has expired."""
+        """Return the latest version for each key, or None if the document is missing."""
         backend = self.database.backend
         versions: dict[str, Stored | None]
         if backend.is_local or not keys:
@@ -63,16 +61,7 @@ class Source:
             texts = read_answer(backend.ask_latest(Load(tuple(keys)))).results
             versions = dict.fromkeys(keys)
             versions.update((folded(stored.id), stored) for stored in map(received, texts) if stored is not None)
-        now = DeletionClock().now()  # A migration visits all documents, so it must not delete by a frozen future.
-        hidden = [stored for stored in versions.values() if stored is not None and self.database.has_expired(stored)]
-        due = [stored for stored in hidden if is_due(stored.json, now)]
-        for id in self._settle_expiry(due):
-            versions[folded(id)] = None
         return versions
-
-    def _settle_expiry(self, versions: list[Stored]) -> Iterable[str]:
-        """Return the ids of those of some due documents that count as deleted."""
-        return self.database.sweep(*versions)
 
     def generate_id(self, prefix: str) -> str:
         return self.database.backend.new_id(prefix)

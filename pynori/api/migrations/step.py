@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.api.document import METADATA, Document, body_of, own_metadata
+from pynori.api.document import METADATA, Document, body_of, own_metadata, set_ttl
 from pynori.api.keys import are_same_ids, collision
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
@@ -81,12 +81,12 @@ class MigrationStep:
         is_described = folded(collection) == folded(model.collection or "")
         mark = mark_member(value) if needs_mark or (not is_described and always_needs_mark(type(value))) else {}
         writer = self._workspace.mark_writer
-        inherits_expiry = self._inherits_expiry(value, collection)
+        inherits_expiry = self._inherits_expiry(value, copy.id)
 
         def encode() -> bytes:
             members = {**mark, **model.members(writer.prepare_mapping(value) if model is DICTS else value)}
             if inherits_expiry:
-                members[METADATA].pop("@expires", None)
+                set_ttl(members[METADATA], None)
             model.note_id(None, members, copy.id, id_prefix(collection))
             return body_of(members, collection)
 
@@ -96,9 +96,9 @@ class MigrationStep:
         self._workspace.puts.add(put)
         return copy.id
 
-    def _inherits_expiry(self, value: object, collection: str) -> bool:
-        """Return whether a value is a document of another collection that still has its stored expiry time."""
-        if not isinstance(value, Document) or not value.id or folded(value.collection) == folded(collection):
+    def _inherits_expiry(self, value: object, id: str) -> bool:
+        """Return whether a value is a document with another id that still has its stored expiry time."""
+        if not isinstance(value, Document) or not value.id or folded(value.id) == folded(id):
             return False
         stored = self._workspace.read(folded(value.id)) if "@expires" in value.metadata else None
         return stored is not None and own_metadata(stored.json).get("@expires") == value.metadata["@expires"]

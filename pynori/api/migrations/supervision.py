@@ -10,7 +10,6 @@ from typing import NoReturn
 
 from pynori.api.connected import Connected, Running, running_transactions
 from pynori.api.document import decoder
-from pynori.api.expiries import Expiries
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
 from pynori.api.values import decode_with_texts
@@ -40,7 +39,7 @@ class Supervision(Running):
 
     def __init__(self, database: Connected) -> None:
         queries = _NoticedQueries(database.backend, database.options)
-        super().__init__(database, {}, queries, Precedence(database.backend, is_nested=True), Expiries(None))
+        super().__init__(database, {}, queries, Precedence(database.backend, is_nested=True))
 
     def note_independent_write(self, ids: Sequence[str]) -> NoReturn:
         raise InvalidArgument(self.write_refusal)

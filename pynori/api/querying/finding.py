@@ -7,7 +7,6 @@ each object that it receives, and asks for a longer page if too few of them matc
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
@@ -17,7 +16,6 @@ from pynori.api.edit_types import NeedsClient
 from pynori.api.names import folded
 from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.conditions import AllOf, Condition, IdAmong
-from pynori.api.querying.edit_plans import ticks_of
 from pynori.api.querying.find_plans import encode_plan, find_plan, scans_always
 from pynori.api.querying.lookups import SELECT_IDS, Lookup
 from pynori.api.querying.rows import Row, read_records
@@ -26,14 +24,12 @@ from pynori.api.querying.sort_keys import SortKey
 from pynori.api.results import Answer
 from pynori.documents.edits import PLAN_SIZE_BYTES_MAX
 from pynori.documents.finds import ALL_MATCHES, FIND_FUNCTION, UNCOUNTED, FindMode, with_page
-from pynori.runtime.time.clock import SystemClock
 
 # Candidates after a page. If there are more, its total is counted when it is used.
 COUNTED_WITH_PAGE_MAX: Final = 1_024
 _CONDITION: Final = f"{FIND_FUNCTION}({{}})"
 _PLAN_OPTIONS_SIZE_BYTES: Final = 128  # that a request adds to a plan, such as the size of its page
 _PAGE_GROWTH: Final = 4
-_EXPIRY_MARGIN: Final = timedelta(seconds=2)  # within which a find usually gets its snapshot
 
 
 class Reader[T](Protocol):
@@ -61,14 +57,12 @@ class Reader[T](Protocol):
 class Finding[T]:
     """The finds of one operation."""
 
-    __slots__ = ("_horizon", "_keys", "_margin", "_matching", "_plan_json", "is_total_costly", "total")
+    __slots__ = ("_keys", "_matching", "_plan_json", "is_total_costly", "total")
 
     def __init__(self, matching: Reader[T], plan_json: bytes, keys: Sequence[SortKey]) -> None:
         self._matching = matching
         self._plan_json = plan_json
         self._keys = keys
-        self._margin = _EXPIRY_MARGIN
-        self._horizon: datetime | None = None  # of the last request
         self.total: int | None = None  # the number of all matches, if the last page has shown it
         self.is_total_costly = False  # That page has tried to count them, and given up.
 
@@ -103,20 +97,7 @@ class Finding[T]:
         return not (self._matching.skips_invalid or self._matching.needs_known_class)
 
     def _clause(self, mode: FindMode, take: int = 0, count_max: int = 0) -> Clause:
-        """Only a request whose certain matches are not all read needs to say which of them cannot have expired."""
-        self._horizon = None
-        if (count_max or mode is not FindMode.PAGE) and self._matching.documents.database.is_known_to_expire:
-            # It is rounded, so that a repeated query may be answered from a cache.
-            self._horizon = (SystemClock().now() + self._margin).replace(microsecond=0)
-        horizon = 0 if self._horizon is None else ticks_of(self._horizon)
-        return Clause(_CONDITION, (with_page(self._plan_json, take, mode, count_max, horizon).decode(),))
-
-    def _has_passed_horizon(self) -> bool:
-        """Return whether a certain match of the last response may have expired, and if so allow the next more time."""
-        if self._horizon is None or SystemClock().now() <= self._horizon:
-            return False
-        self._margin = 2 * (self._margin + (SystemClock().now() - self._horizon))
-        return True
+        return Clause(_CONDITION, (with_page(self._plan_json, take, mode, count_max).decode(),))
 
     def page(self, offset: int, limit: int | None) -> list[Row[T]]:
         """Return up to `limit` matches from `offset` on, in order."""
@@ -151,10 +132,8 @@ class Finding[T]:
     def count(self) -> int:
         """Return the number of matches. Call it within `at_one_moment`, and only if it `decides`."""
         matching = self._matching
-        while True:
-            total, uncertain_ids = matching.total_and_ids(Lookup(self._clause(FindMode.COUNT), results=SELECT_IDS))
-            if not self._has_passed_horizon():
-                return total - len(uncertain_ids) + sum(1 for _ in matching.loaded(uncertain_ids))
+        total, uncertain_ids = matching.total_and_ids(Lookup(self._clause(FindMode.COUNT), results=SELECT_IDS))
+        return total - len(uncertain_ids) + sum(1 for _ in matching.loaded(uncertain_ids))
 
     def settled_page(self, offset: int, limit: int | None) -> Lookup | None:
         """Return the query whose results are exactly a page of the matches, or None if the client has to see some.
@@ -167,7 +146,7 @@ class Finding[T]:
         page = Lookup(self._clause(FindMode.PAGE, end), take=end - offset, skip=offset)
         count_max = COUNTED_WITH_PAGE_MAX if self._matching.guards is None else 0
         doubts = self._matching.ask(Lookup(self._clause(FindMode.DOUBTS, end, count_max), results=SELECT_IDS, take=1))
-        if doubts.results or self._has_passed_horizon():
+        if doubts.results:
             return None
         self._note_total(doubts.total_results, count_max, 0)
         return page
@@ -178,7 +157,7 @@ class Finding[T]:
         return None if page is None else self._matching.ask(replace(page, results=select))
 
     def _note_total(self, total: int, count_max: int, rejected_count: int) -> None:
-        is_counted = count_max > 0 and total < UNCOUNTED and not self._has_passed_horizon()
+        is_counted = count_max > 0 and total < UNCOUNTED
         self.total = total - rejected_count if is_counted else None
         self.is_total_costly = count_max > 0 and not is_counted
 

@@ -7,14 +7,13 @@ request. In the end, every id has either its document or a null, which says that
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 from uuid import UUID
 
 import msgspec
 
 from pynori import limits
-from pynori.api.documents import Documents
 from pynori.api.keys import ids_for
 from pynori.api.names import folded
 from pynori.api.querying.matching import Matching
@@ -46,11 +45,3 @@ def included_for(
         answer = matching.documents_by_id(ids_to_load)
         texts |= {folded(stored.id): text for text in answer.results if (stored := received(text)) is not None}
     return {id: texts.get(key, _MISSING) for key, id in wanted.items()}
-
-
-def without_expired(documents: Documents[Any], included: Mapping[str, msgspec.Raw]) -> dict[str, msgspec.Raw]:
-    """Return the included documents with null in place of those that have expired."""
-    return {
-        id: _MISSING if (stored := received(text)) is None or documents.has_expired(stored) else text
-        for id, text in included.items()
-    }

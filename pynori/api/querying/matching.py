@@ -7,10 +7,9 @@ in Python. Those that pass are the *matches*. Parts of the condition that are RQ
 index *confirms* them. A read makes all these requests within `at_one_moment`. A write does not, because it expects the
 versions that it has tested.
 
-Three kinds of documents have no object to test:
+Two kinds of documents have no object to test:
 
-- A document that has expired never matches.
-- Neither does one that is marked as an object of another class, which this class cannot read.
+- A document that is marked as an object of another class, which this class cannot read, never matches.
 - A document that does not fit the class is judged by its stored values. If it matches, whatever needs its object, or
   a field that it lacks (`needed_fields.py`), raises DocumentDoesNotFit. With `skips_invalid`, it never matches.
 """
@@ -20,7 +19,6 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta
 from functools import cached_property
 from itertools import chain, compress, islice, repeat
 from operator import attrgetter
@@ -54,7 +52,6 @@ from pynori.documents.edits import FilterPlan
 from pynori.documents.wire import SCAN_NEVER
 from pynori.errors import DocumentDoesNotFit, InvalidQuery, RouteNotFound
 from pynori.runtime.scheduling.waits import run_blocking
-from pynori.runtime.time.clock import SystemClock, wire_time
 
 Result = TypeVar("Result")
 LOAD_DOCUMENTS_MIN = 64
@@ -62,10 +59,8 @@ LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _LOOP_ROWS_MAX = 512  # The asyncio API decodes and tests more rows in a thread.
 _PAGE_GROWTH = 8
-_EXPIRY_MARGIN = timedelta(milliseconds=250)  # within which a read usually gets its snapshot
 _NO_QUERY = Query(b"")
 _NO_ANSWER = Answer([])
-_NO_DELAY = timedelta()
 _is_present = attrgetter("is_present")
 
 
@@ -76,8 +71,6 @@ class _Known(msgspec.Struct):
     page: tuple[Query, Answer] | None = None  # whose total is the number of all candidates
     certain: Clause | None = None
     are_all_certain: bool = False
-    assumes_no_expiry: bool = False
-    certain_during: tuple[datetime, datetime] | None = None  # No certain document expires by the end of that time.
 
 
 class Matching[T]:
@@ -120,7 +113,6 @@ class Matching[T]:
         self._shard_context = shard_context
         self._rql_parts = condition._rql_parts()
         self._moment: OneMoment | None = None  # during `at_one_moment`
-        self._delay = _NO_DELAY  # as `Connected.snapshot_delay`, of this read
         self._has_lost_filter = False  # The database has refused one.
         self._known = _Known()  # is empty outside `at_one_moment`
         self._findings: dict[tuple[SortKey, ...], Finding[T] | None] = {}
@@ -165,23 +157,10 @@ class Matching[T]:
 
         self._moment = moment
         try:
-            result = moment.run(attempt)
-            has_erred = self._may_have_counted_expired(moment)
+            return moment.run(attempt)
         finally:
             self._moment = None
             self._known = _Known()
-        return self.at_one_moment(read) if has_erred else result
-
-    def _may_have_counted_expired(self, moment: OneMoment) -> bool:
-        """Return whether the read has to be repeated, because a certain document may have expired by its snapshot."""
-        if self._known.assumes_no_expiry:
-            return moment.may_expire and self.documents.database.expires()
-        if self._known.certain_during is None or moment.first_response_time is None:
-            return False
-        began, until = self._known.certain_during
-        self._delay = max(moment.first_response_time - began, timedelta())
-        self.documents.database.snapshot_delay = self._delay
-        return moment.first_response_time > until
 
     def ask(self, lookup: Lookup) -> Answer:
         """Query the collection. If the database does not take the lookup's filter, the response is unfiltered."""
@@ -346,7 +325,7 @@ class Matching[T]:
             for required in self.condition.operands if type(self.condition) is AllOf else (self.condition,):
                 matches = list(compress(matches, required._holds_for_each(read_records(matches))))
         if not all(map(_is_present, matches)):
-            matches = self._present_among(matches)
+            matches = list(filter(self._is_member, matches))
         if self.skips_invalid:
             matches = list(filter(_is_valid_or_reported if self.warns_of_invalid else Row.is_valid, matches))
         if self.needs_known_class:
@@ -367,14 +346,6 @@ class Matching[T]:
         )
         vars(refusal)["document_id"] = row.stored.id
         raise refusal
-
-    def _present_among(self, rows: list[Row[T]]) -> list[Row[T]]:
-        """Leave out the documents of other collections and classes, and those that have expired."""
-        members = list(filter(self._is_member, rows))
-        versions = (row.stored for row in members)
-        before_deletion = None if self.guards is None else self.guards.before_deletion
-        expired_ids = self.documents.settle_expiry(versions, self._is_for_write, before_deletion)
-        return [row for row in members if row.stored.id not in expired_ids]
 
     def _is_member(self, row: Row[T]) -> bool:
         """Return whether a document is in the collection, and is not of another class.
@@ -518,7 +489,7 @@ class Matching[T]:
     def certain(self) -> Clause:
         """Return a clause for the documents that certainly match, so that their objects need not be read.
 
-        Call it within `at_one_moment`. Until a response shows otherwise, it assumes that nothing expires.
+        Call it within `at_one_moment`.
         """
         if self._known.certain is None:
             self._known.certain = self._certain()
@@ -529,12 +500,6 @@ class Matching[T]:
         if not self._has_certain_matches():
             return NEVER
         doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
-        self._known.assumes_no_expiry = not self.documents.database.is_known_to_expire
-        if not self._known.assumes_no_expiry:
-            now = SystemClock().now()
-            until = now + _EXPIRY_MARGIN + 2 * max(self._delay, self.documents.database.snapshot_delay)
-            self._known.certain_during = now, until
-            doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(until),)))
         return all_of(self._bounds.lower, *map(negated, doubts))
 
     def is_settled(self) -> bool:

@@ -16,14 +16,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
 from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import Backend, Query, pause_ms
 from pynori.api.query_guards import QueryGuards, guard_of
 from pynori.api.records import Response
-from pynori.documents.guards import NOTHING_EXPIRES, QueryGuard
+from pynori.documents.guards import QueryGuard
 from pynori.errors import OperationFailed, PreconditionFailed, PynoriError, RequestTimeout
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.time.clock import SystemClock
@@ -53,15 +52,11 @@ class OneMoment:
         "_new_guards",
         "_queries",
         "_stamp",
-        "first_response_time",
-        "may_expire",
     )
 
     def __init__(
         self, backend: Backend, is_latest: bool, guards: QueryGuards | None = None, allows_stale: bool = False
     ) -> None:
-        self.may_expire = True  # unless a stamp has said that expiration is disabled
-        self.first_response_time: datetime | None = None  # A snapshot that is not held is older than that.
         self._allows_stale = allows_stale
         self._guards = guards
         self._new_guards: list[QueryGuard] = []
@@ -155,13 +150,11 @@ class OneMoment:
 
     def _accept(self, text: str, query: Query, response: Response, stamp: str) -> Response:
         """Return a response, unless it is of other documents than the earlier ones."""
-        self.may_expire = not stamp.endswith(NOTHING_EXPIRES)
         if self._guards is not None:
             self._new_guards.append(guard_of(query, response, stamp))
         self._queries[text] = query
         if self._stamp is None:
             self._stamp = stamp
-            self.first_response_time = SystemClock().now()
         elif self._stamp and not self._allows_stale and not _is_part_of(stamp, self._stamp):
             raise _OtherMoment("the documents have changed")
         return response

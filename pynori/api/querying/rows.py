@@ -26,7 +26,7 @@ class Row[T](msgspec.Struct, eq=False):
     # These are set when the record is read.
     id: str = ""
     fits: bool = False  # It has been read as an object.
-    is_present: bool = False  # It fits, is in the collection, and has no time of expiration.
+    is_present: bool = False  # It fits, and is in the collection.
 
     @property
     def stored(self) -> ReceivedDocument:
@@ -45,7 +45,7 @@ class Row[T](msgspec.Struct, eq=False):
             self._record = document = Document.from_json(self.text)
             self.id = document.id
             self.fits = True
-            self.is_present = document.collection == documents.name and "@expires" not in document.metadata
+            self.is_present = document.collection == documents.name
             return document
         self._stored = stored = self._stored or ReceivedDocument.of(self.text)
         self.id = stored.id
@@ -55,7 +55,7 @@ class Row[T](msgspec.Struct, eq=False):
             self._record = documents.model.salvage(stored)
         else:
             self.fits = True
-            self.is_present = stored.collection == documents.name and stored.json.find(b'"@expires"') < 0
+            self.is_present = stored.collection == documents.name
         return self._record
 
     def require_object(self) -> T:

@@ -44,7 +44,7 @@ from pynori.api.querying.editing import ConditionalEdit
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.finding import COUNTED_WITH_PAGE_MAX
 from pynori.api.querying.hybrid import WordSearch, fused_rows
-from pynori.api.querying.includes import Include, included_for, without_expired
+from pynori.api.querying.includes import Include, included_for
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.lookups import EVERYTHING, Lookup
 from pynori.api.querying.matching import Matching
@@ -287,7 +287,6 @@ class Selection[T]:
             total = _Total(len(rows))
         if included:
             self._note_included(included)
-            included = without_expired(self._documents, included)
         answer = Answer(
             [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
         )

@@ -9,8 +9,8 @@ from functools import partial
 from typing import Final
 
 from pynori.cluster.model.strong import is_strong
-from pynori.documents.wire import READ_CONSISTENCY_FIELD
 from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
+from pynori.http.core.read_fields import GUARDED_READ, READ_CONSISTENCY
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, settle
 from pynori.letters import to_lower
@@ -18,8 +18,6 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.server.parts.strong.instance import StrongInstance
 from pynori.strong.host import SequenceEnded
 
-READ_CONSISTENCY: Final = READ_CONSISTENCY_FIELD.lower().encode()
-GUARDED_READ: Final = b"Guarded-Read"  # marks the query of a commit. The names of clients' fields are in lower case.
 REPORT_WAIT_S: Final = 1.0  # after which statistics and records are those of this node alone
 
 

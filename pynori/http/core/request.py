@@ -67,6 +67,7 @@ from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
+from pynori.http.core.expiry import must_settle
 from pynori.http.core.hello import END_MARK_NAME, HELLO_NAME, OWN_HELLO, check_client
 from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, hash_request
 from pynori.http.core.response import Answer, Reply, Response, settle
@@ -172,6 +173,7 @@ class Route:
     loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
     sharding: Sharding | None = None  # how a route of a database serves a sharded one; see `http/sharding/table.py`
     strong: StrongRule | None = None  # how it serves a strong one; see `http/strong/table.py`
+    settles_expiry: bool = False  # It may meet documents, and is not needed in a minority. Set with `strong`.
 
     def __post_init__(self) -> None:
         if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
@@ -285,9 +287,23 @@ class Route:
         instance = None if opened is None else opened.strong
         return await settle(run(request) if instance is None else rule(request, instance, run))
 
+    def _must_settle(self, request: Request) -> bool:
+        """Return whether expired documents have to be deleted first: for Pynori's clients, and on a shard for all."""
+        if not (self.settles_expiry and (HELLO_NAME in request.fields or request.is_routed)):
+            return False
+        opened, _ = request.listener.server.databases.look_up(to_lower(request.database_name))
+        return opened is not None and opened.time_rules.is_due() and must_settle(request, opened.database)
+
+    async def _settle_and_handle(self, request: Request) -> Answer:
+        await request.open_database().time_rules.settle()
+        return await settle(self.handler(request))
+
+    def _handle(self, request: Request) -> Reply:
+        return self._settle_and_handle(request) if self._must_settle(request) else self.handler(request)
+
     def _run_handler(self, request: Request) -> Reply:
         try:
-            reply = self.handler(request)
+            reply = self._settle_and_handle(request) if self._must_settle(request) else self.handler(request)
         except DatabaseNotLoaded as error:  # one that the request names elsewhere than in its path
             return self._call_loaded(request, error.name)
         except PynoriError as error:
@@ -328,7 +344,7 @@ class Route:
         """Run a request again if it was refused for JSON that is not strict."""
         if not (self._may_be_lenient(request, refusal) and await request.make_strict()):
             raise refusal
-        return await settle(self._orchestrate(request) or self._run_by_rule(request, self.handler))
+        return await settle(self._orchestrate(request) or self._run_by_rule(request, self._handle))
 
     def _runs_once(self, request: Request) -> bool:
         """Whether the idempotency key of a request applies to this call."""
@@ -390,7 +406,7 @@ class Route:
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
         await request.server.databases.loading.load(database_name)
         _refuse_other_database(request)
-        return await settle(self._orchestrate(request) or self._run_by_rule(request, self.handler))
+        return await settle(self._orchestrate(request) or self._run_by_rule(request, self._handle))
 
     async def _call_again(self, request: Request, refusal: PynoriError | Response, followed: Followed) -> Answer:
         """Run the handler again if this node was behind the cluster when it refused; else the refusal holds.

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from pynori.documents.time_rules import TIME_RULES, TimeRule
-from pynori.documents.wire import ExpiryResult
-from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.router import segments
 from pynori.http.handlers.databases import setting
-from pynori.http.handlers.documents import posted_ids
-from pynori.limits import EXPIRED_IDS_MAX
 from pynori.parts.expiration import checked_configuration
 
 
@@ -30,29 +27,6 @@ async def post(request: Request) -> Response:
         raise InvalidArgument(f"the fields of the configuration are {fields}, got '{min(unknown)[:40]}'")
     await state.records.update(request.database_name, setting(**{rule.record_field: configuration}))
     return json_response({"RaftCommandIndex": state.raft_index})
-
-
-async def expire(request: Request) -> Response:
-    """Delete those of the documents `Ids` that have expired by `Now`, and list the remaining ones as `Kept`."""
-    opened = request.open_database()
-    ids = ids_to_expire(request)
-    if (shard := opened.shard.instance) is not None:
-        await shard.wait_for_batches(ids)
-    result = await opened.time_rules.expire(ids)
-    if opened.shard.instance is not None:
-        opened.shard.instance.admit()  # Otherwise the deletions may have gone to its successors.
-    return expiry_response(result)
-
-
-def ids_to_expire(request: Request) -> list[str]:
-    ids = posted_ids(request)
-    if len(ids) > EXPIRED_IDS_MAX:
-        raise LimitExceeded(f"'Ids' must have at most {EXPIRED_IDS_MAX} ids (EXPIRED_IDS_MAX), got {len(ids)}")
-    return ids
-
-
-def expiry_response(result: ExpiryResult) -> Response:
-    return json_response({"Kept": result.kept, "Now": result.now})
 
 
 def rule_of(request: Request) -> TimeRule:

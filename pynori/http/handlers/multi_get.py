@@ -15,9 +15,9 @@ from pynori_core.http import result_member
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
 from pynori.http.core import official_clients
-from pynori.http.core.barriers import READ_CONSISTENCY
 from pynori.http.core.body_values import check_values
 from pynori.http.core.intake import read_values
+from pynori.http.core.read_fields import READ_CONSISTENCY
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, Answer, Reply, Response, StreamResponse, Upgrade, encode_json, settle
 from pynori.http.core.shapes import error_response

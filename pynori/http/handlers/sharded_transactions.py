@@ -25,7 +25,7 @@ from pynori.documents.guards import ANY_CHANGE, Guards, PrecedenceRequest, Query
 from pynori.documents.other_shards import as_read
 from pynori.documents.precedence import NOTHING, WHOLE_DATABASE, Footprint
 from pynori.errors import ConcurrencyError, PynoriError, with_our_errors
-from pynori.http.core.barriers import GUARDED_READ
+from pynori.http.core.read_fields import GUARDED_READ
 from pynori.http.core.request import Request
 from pynori.http.core.response import settle
 from pynori.http.core.stream import read_whole

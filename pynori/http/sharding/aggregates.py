@@ -78,7 +78,7 @@ def is_map_reduce(orchestrator: Orchestrator, index_name: str) -> bool | None:
 
 def register(server: Server) -> None:
     """Add the calls that the merging shard makes on the others."""
-    server.sharding.calls.register(partial_results.CALL, partial(_serve_partial_result, server))
+    server.sharding.calls.register(partial_results.CALL, partial(_serve_partial_result, server), settles=True)
     server.sharding.calls.register(ERRORS_CALL, _note_merge_errors, Needs.CURRENT)
 
 

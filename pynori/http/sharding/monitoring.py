@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 from pynori_core.documents import merge_vectors
 
-from pynori.http.core.barriers import READ_CONSISTENCY
+from pynori.http.core.read_fields import READ_CONSISTENCY
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.instances import reports_of

@@ -24,6 +24,7 @@ from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
 from pynori.documents.precedence import WHOLE_DATABASE
 from pynori.errors import DatabaseClosed, DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
 from pynori.http.core.barriers import needs_cut
+from pynori.http.core.read_fields import SETTLED
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stream import read_whole
@@ -164,6 +165,7 @@ class Orchestrator:
         if not needs_cut(self.request):
             return await read()
         cut = ReadCut(self.shards, members or self.map.all_shards(), [collection_key], self.request.server.rand)
+        self.request.fields = {**self.request.fields, SETTLED: b""}
         return await cut.read(read, discard)
 
     async def _send_to(self, inner: ShardRequest, instance: Instance) -> Answer:

@@ -84,6 +84,8 @@ def open_on_loop(server: Server, request: QueryRequest, shards: Sequence[Shard])
         instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]
     except Unavailable:
         return None
+    if any(opened.time_rules.is_due() for opened in instances):
+        return None
     return open_natively([pipelines_of(server, opened) for opened in instances], request)
 
 
@@ -101,7 +103,7 @@ class QueryParts:
 
     def register(self) -> None:
         calls = self._server.sharding.calls
-        calls.register(OPEN_CALL, self.open)
+        calls.register(OPEN_CALL, self.open, settles=True)
         calls.register(READ_CALL, self.read, Needs.OPEN)
         calls.register(MEMBERS_CALL, self.members, Needs.OPEN)
         calls.register(INDEX_CALL, self.create_index)

@@ -21,13 +21,13 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
-from pynori.documents.wire import QUERY_KEY, UNKNOWN, ExpiryResult
+from pynori.documents.wire import QUERY_KEY, UNKNOWN
 from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
-from pynori.http.handlers import expiration, operations, request_ids
+from pynori.http.handlers import operations, request_ids
 from pynori.http.handlers.transactions import precedence_in
 from pynori.http.sharding.forwarding import run_here, shard_request
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
@@ -42,7 +42,7 @@ from pynori.server.sharding import precedence
 from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.isolation import Isolation, instance_of
 from pynori.sharding.parts import random_bucket
-from pynori.sharding.shards import Instance, together
+from pynori.sharding.shards import Instance
 
 FIRST_ID: Final = re.compile(rb'"(?:Id|DocumentId)"\s*:\s*("(?:[^"\\]|\\.){0,1024}")')
 FIRST_ID_REACH_BYTES: Final = 64 * 1024
@@ -243,13 +243,6 @@ def _operation_response(owner_and_state: Sequence[Any] | None) -> Response:
     return Response(200, owner_and_state[1]) if owner_and_state[1] else Response(204)
 
 
-async def expire(orchestrator: Orchestrator) -> Response:
-    groups = orchestrator.by_shard(expiration.ids_to_expire(orchestrator.request))
-    groups = groups or [(orchestrator.any_shard(), [])]  # A request without ids asks for the time.
-    bodies = await together(orchestrator.json(shard, body=encode_json({"Ids": ids})) for shard, ids in groups)
-    return expiration.expiry_response(ExpiryResult.of_all([ExpiryResult(body["Kept"], body["Now"]) for body in bodies]))
-
-
 def register(server: Server) -> None:
     def serve_operation(opened: OpenDatabase, id: int, kills: bool) -> tuple[str | None, bytes] | None:
         return serve_operation_of(server.sharding.operations_with(opened.name, id), id, kills)
@@ -281,7 +274,6 @@ RULES: Rules = {
     "DELETE /cmpxchg": ANY_SHARD,
     "GET /cmpxchg": ANY_SHARD,
     "PUT /cmpxchg": ANY_SHARD,
-    "POST /expiration/docs": own(expire, "by id"),
     "GET /debug/identities": ANY_SHARD,
     "DELETE /docs": by_id("id"),
     "PATCH /docs": by_id("id"),

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from pynori.documents.wire import STAGED_KEY
 from pynori.errors import OutcomeNotKnown, PynoriError
-from pynori.http.core.barriers import READ_CONSISTENCY, REPORT_WAIT_S, accepts_stale, after_barrier
+from pynori.http.core.barriers import REPORT_WAIT_S, accepts_stale, after_barrier
 from pynori.http.core.conditions import needs_version
+from pynori.http.core.expiry import GUARDED_START, PRECEDENCE
+from pynori.http.core.read_fields import READ_CONSISTENCY
 from pynori.http.core.request import Handler, Request
 from pynori.http.core.response import Answer, Reply, settle
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES
@@ -19,10 +20,8 @@ from pynori.http.strong.deadlines import write_at_leader
 from pynori.http.strong.forwarding import find_relay, relay
 from pynori.server.parts.strong.instance import StrongInstance
 
-# These find parts of a transaction's commit, as `pynori.open` writes it. They only choose the node that runs it.
-_GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
+# This finds a part of a transaction's commit, as `pynori.open` writes it. It only chooses the node that runs it.
 _SCAN_GUARD: Final = b'"Digest":""'
-_PRECEDENCE: Final = re.compile(rb'"Precedence":"([\w-]{1,100})"')
 
 
 def local(request: Request, instance: StrongInstance, run: Handler) -> Reply:
@@ -91,9 +90,9 @@ def save(request: Request, instance: StrongInstance, run: Handler) -> Reply:
         return run_here()
     if not request.body and STAGED_KEY in request.query:  # Only this node has the body.
         return run_here()
-    if request.body.startswith(_GUARDED_START):
+    if request.body.startswith(GUARDED_START):
         # Only the instance that has run a query knows, without running it again, that its collection is unchanged.
-        if precedence := _PRECEDENCE.search(request.body):
+        if precedence := PRECEDENCE.search(request.body):
             return _commit_with_precedence(request, run_here, precedence[1].decode())
         if _SCAN_GUARD in request.body:
             return run_here()

@@ -11,6 +11,7 @@ from pynori.http.core.request import Route, StrongRule
 from pynori.http.strong import rotation, rules, shards, value_reads
 
 _DATABASE_PATH: Final = "/databases/{db}"
+_WITHOUT_DOCUMENTS: Final = ("/stats", "/indexes", "/hilo", "/bulk_docs/outcome")
 
 # These are about one node, or are needed to repair a database, so they work in a minority. So do all routes that do not
 # load their database.
@@ -54,7 +55,6 @@ RULES: Final[dict[str, StrongRule]] = {
     "POST /bulk_docs/upsert": rules.write,
     "POST /counters": rules.write,
     "PATCH /docs": rules.write,
-    "POST /expiration/docs": rules.write,
     "PUT /hilo/return": rules.write,
     "PATCH /json-patch": rules.write,
     "POST /timeseries": rules.write,
@@ -99,4 +99,8 @@ def with_strong_rule(route: Route) -> Route:
     rule = rules.local if key in LOCAL else RULES.get(key, rules.read if is_read else rules.change)
     if path.startswith(rotation.PATHS):
         rule = partial(rotation.serve, rule)
-    return route if rule is rules.local else replace(route, strong=partial(shards.serve, rule))
+    if rule is rules.local:
+        return route
+    meets_documents = not path.startswith(_WITHOUT_DOCUMENTS) and RULES.get(key) is not rules.end_precedence
+    settles_expiry = meets_documents and route.permission < Permission.DATABASE_ADMIN
+    return replace(route, strong=partial(shards.serve, rule), settles_expiry=settles_expiry)

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from pynori import limits
-from pynori.documents.guards import GUARDABLE, NOTHING_EXPIRES
+from pynori.documents.guards import GUARDABLE
 from pynori.errors import DatabaseClosed, IndexIsStale, PreconditionFailed, RequestTimeout
 from pynori.indexes.targets import give_up
 from pynori.queries.pipeline.planned import PlannedQuery, find_shape
@@ -51,7 +51,7 @@ LISTED_STAMPS_MAX: Final = 32  # More are sent as one digest, since a proxy may 
 
 def stamp_of(database: Database, last_etag: int) -> str:
     """Return a string that is equal for two queries only if they have read the same documents."""
-    return f"{database.id}{GUARDABLE}{last_etag}{'' if database.may_expire else NOTHING_EXPIRES}"
+    return f"{database.id}{GUARDABLE}{last_etag}"
 
 
 def joint_stamp(stamps: Sequence[str]) -> str:

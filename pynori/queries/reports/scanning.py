@@ -37,7 +37,7 @@ def scan_groups(context: QueryContext, plan: ScanPlan, are_partial: bool = False
     documents = context.documents
     collection = context.plan.collection or ""
     try:
-        scan = Scan(documents, collection, plan, context.database.may_expire)
+        scan = Scan(documents, collection, plan)
     except (ValueError, EngineError) as error:
         raise InvalidQuery(f"the report cannot be run: {error}") from None
     document_count = sum(count for name, count, _, _ in documents.collections() if lower(name) == lower(collection))

@@ -57,6 +57,15 @@ class DeletionClock(SystemClock):
         return min(super().now(), _real_now())
 
 
+class MachineClock(SystemClock):
+    """The machine's time of day, whatever a test has set."""
+
+    __slots__ = ()
+
+    def now(self) -> datetime:
+        return _real_now()
+
+
 def _real_now() -> datetime:
     """Return the machine's time of day. Unlike freezegun, time-machine patches the built-in class itself."""
     escape_hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)

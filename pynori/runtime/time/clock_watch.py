@@ -12,6 +12,7 @@ still be compared with.
 from __future__ import annotations
 
 from collections.abc import Collection
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from pynori import limits
@@ -79,7 +80,14 @@ class ClockWatch:
 
     def is_ahead_by(self, limit_ms: float) -> bool:
         """Return whether the clock is more than `limit_ms` ahead of this node's steady time or of the other nodes."""
-        return max(self._ahead_ms() or 0, self._latest - self._steady) > limit_ms
+        return self._lead_ms() > limit_ms
+
+    def trusted_now(self) -> datetime:
+        """Return the time of day, less that lead while the clock is in doubt."""
+        return self._clock.now() - timedelta(milliseconds=self._lead_ms() if self.doubt() else 0)
+
+    def _lead_ms(self) -> float:
+        return max(self._ahead_ms() or 0, self._latest - self._steady, 0)
 
     def date_margin_ms(self) -> int | None:
         """Return the latest date that writes may get until the next call, as an offset from the present time of day.

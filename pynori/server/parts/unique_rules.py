@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
-from pynori_core.documents import Batch, key_of, now_ticks
+from pynori_core.documents import Batch, key_of
 from pynori_core.writer import CollectionFilter
 
 from pynori.cluster.model.records import instances
@@ -22,11 +22,9 @@ from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, is_strong, is_wanted, is_wanted_with
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import Suspension, UniqueRule, UniqueState, marks_of, rules_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
-from pynori.parts import expiration
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -90,7 +88,6 @@ class DatabaseUniqueRules(Part):
         self.marks = marks_of(indexes)
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
-        self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules if self._database.options.buckets is None else []
         suspension = None
         if enforced and self._is_replicated:
@@ -165,7 +162,7 @@ class DatabaseUniqueRules(Part):
     @with_our_errors
     def _problem_of(self, rule: UniqueRule) -> Problem | None:
         with closing(self._database.snapshot()) as snapshot:
-            ids = first_duplicate(snapshot, rule, now_ticks() if self._expires else 0)
+            ids = first_duplicate(snapshot, rule)
         if ids is None:
             return None
         text = f"the rule '{rule.name}' has duplicates, such as the documents '{ids[0]}' and '{ids[1]}'"

@@ -18,6 +18,8 @@ from enum import Enum
 from functools import partial
 from typing import Any, NamedTuple
 
+from pynori_core.documents import key_of
+
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, ShardMoved
 from pynori.letters import to_lower
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
@@ -48,6 +50,7 @@ class _Registered(NamedTuple):
     handler: Handler
     needs: Needs
     takes_input: bool
+    settles: bool
 
 
 class ShardCalls:
@@ -60,7 +63,7 @@ class ShardCalls:
         self._handlers: dict[str, _Registered] = {}
         self._node_handlers: dict[str, Handler] = {}
         for name, method, needs in _CALLS_OF_INSTANCES:
-            self.register(name, _of_instance(method), needs)
+            self.register(name, _of_instance(method), needs, settles=name in _SETTLING_CALLS)
 
     @contextmanager
     def delaying_stop(self) -> Iterator[None]:
@@ -73,9 +76,19 @@ class ShardCalls:
             self.unfinished.remove(finished)
             finished.set()
 
-    def register(self, name: str, handler: Handler, needs: Needs = Needs.SERVING, takes_input: bool = False) -> None:
-        """Add a call. With `takes_input`, the handler gets the caller's stream, or None, after the open database."""
-        self._handlers[name] = _Registered(handler, needs, takes_input)
+    def register(
+        self,
+        name: str,
+        handler: Handler,
+        needs: Needs = Needs.SERVING,
+        takes_input: bool = False,
+        settles: bool = False,
+    ) -> None:
+        """Add a call. With `takes_input`, the handler gets the caller's stream, or None, after the open database.
+
+        A call that `settles` begins a client's read or write on this shard, so expired documents are deleted before it.
+        """
+        self._handlers[name] = _Registered(handler, needs, takes_input, settles)
 
     def register_for_node(self, name: str, handler: Handler) -> None:
         """Add a call that needs no open instance. Its handler gets the group's name and id, and the caller's stream."""
@@ -114,13 +127,15 @@ class ShardCalls:
         if name not in self._handlers:
             # Most calls are registered when the server begins to listen, which is after its databases have opened.
             raise DatabaseClosed(f"this server does not take the call '{name[:40]}' yet")
-        handler, needs, takes_input = self._handlers[name]
+        handler, needs, takes_input, settles = self._handlers[name]
         is_from_other_node = stamp is not None
         if self.is_stopping and is_from_other_node and needs is not Needs.OPEN:
             raise ShardMoved("the server is stopping")
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance
         given = (opened, input, *arguments) if takes_input else (opened, *arguments)
+        if settles:
+            handler = partial(_run_settled, handler, needs is _SERVING)
         if needs is _SERVING and instance is not None and instance.shard.has_log:
             return _run_after_barrier(opened, instance, partial(handler, *given))
         return handler(*given)
@@ -135,6 +150,23 @@ class ShardCalls:
         if type(result) is Streamed:
             return Streamed(_as_sent(result.value), _SentItems(result.items))
         return _as_sent(result)
+
+
+def _run_settled(handler: Handler, is_read: bool, opened: OpenDatabase, *arguments: Any) -> Any:
+    run = partial(handler, opened, *arguments)
+    return _run_after_deletions(opened, run, is_read) if opened.time_rules.is_due() else run()
+
+
+async def _run_after_deletions(opened: OpenDatabase, run: Callable[[], Any], is_read: bool) -> Any:
+    """The call may be a part of a batch that has locks, so it waits for no lock. Nor does a write wait for reads."""
+    instance = opened.shard.instance
+    assert instance is not None
+    await opened.time_rules.settle(lambda head: bool(instance.notes.lock_names([key_of(head.id)])), is_read)
+    if opened.shard.instance is not instance:
+        raise ShardMoved(f"database '{opened.name}' is not sharded any more")
+    instance.admit()  # Otherwise the deletions may have gone to its successors.
+    result = run()
+    return await result if inspect.isawaitable(result) else result
 
 
 async def _run_after_barrier(opened: OpenDatabase, instance: ShardInstance, run: Callable[[], Any]) -> Any:
@@ -169,6 +201,7 @@ def _of_instance(method: Handler) -> Handler:
     return lambda opened, *arguments: method(opened.shard.instance, *arguments)
 
 
+_SETTLING_CALLS = ("write", COORDINATE_CALL, calls.PREPARE, "fetch", "question")
 _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("write", ShardInstance.serve_write, Needs.ADMITTED),
     (COORDINATE_CALL, ShardInstance.serve_coordinate, Needs.ADMITTED),

@@ -27,6 +27,7 @@ from pynori.sharding.instance import ShardInstance
 from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_changed_etags
 
 SURVEY_CALL: Final = "survey"
+FIRST_SURVEY_CALL: Final = "first survey"  # of a read, whose later steps delete no expired documents
 CONFIRM_SURVEY_CALL: Final = "confirm survey"
 FETCH_CALL: Final = "fetch with etag"
 CONFIRM_FETCH_CALL: Final = "confirm fetch"
@@ -45,11 +46,12 @@ class Isolation:
 
     def register(self, calls: ShardCalls) -> None:
         calls.register(SURVEY_CALL, self.survey)
+        calls.register(FIRST_SURVEY_CALL, self.survey, settles=True)
         calls.register(CONFIRM_SURVEY_CALL, self.confirm_survey)
-        calls.register(FETCH_CALL, self.fetch)
+        calls.register(FETCH_CALL, self.fetch, settles=True)
         calls.register(CONFIRM_FETCH_CALL, self.confirm_fetch)
         calls.register(HOLD_CUT_CALL, self.hold_cut, takes_input=True)
-        calls.register(HOLD_CALL, self.hold_documents)
+        calls.register(HOLD_CALL, self.hold_documents, settles=True)
         calls.register(FETCH_HELD_CALL, self.fetch_held, Needs.OPEN)
 
     # ---- transactions

@@ -75,7 +75,7 @@ class ReadCut:
                     await attempt.enter_async_context(
                         precedence.for_read(self._shards, self._rand, self._collection_keys, lost_s)
                     )
-                surveys = await self._survey()
+                surveys = await self._survey(isolation.SURVEY_CALL if is_outdated else isolation.FIRST_SURVEY_CALL)
                 result = await read()
                 async with AsyncExitStack() as unconfirmed:
                     unconfirmed.push_async_callback(discard, result)
@@ -88,9 +88,8 @@ class ReadCut:
             is_outdated = True
 
     async def wait_for_batches(self) -> None:
-        """Return when the batches have ended that are changing the collections now."""
-        if len(self._shards.map.shards) > 1:
-            await self._survey()
+        """Return when the batches have ended that are changing the collections now, and expiry is settled."""
+        await self._survey(isolation.FIRST_SURVEY_CALL)
 
     async def is_current(self, stamps: Sequence[str]) -> bool:
         """Return whether the snapshots with these stamps, one for each member, are a cut."""
@@ -101,8 +100,8 @@ class ReadCut:
         ]
         return len(surveys) == len(self._members) and await self._confirm(surveys)
 
-    async def _survey(self) -> list[Survey]:
-        surveys = await self._shards.call_each(self._members, isolation.SURVEY_CALL, self._collection_keys)
+    async def _survey(self, call: str) -> list[Survey]:
+        surveys = await self._shards.call_each(self._members, call, self._collection_keys)
         return msgspec.convert(surveys, list[Survey])
 
     async def _confirm(self, surveys: Sequence[Survey]) -> bool:
@@ -217,7 +216,8 @@ async def open_at_cut[Opened: OpenedQuery](
         members = shards_of_cut(shards.map, [request])
     cut = ReadCut(shards, members, [collection_of(parsed(request))], rand)
     if len(members) == 1 and not reads_later:
-        await cut.wait_for_batches()
+        if len(shards.map.shards) > 1:
+            await cut.wait_for_batches()
         return await open_query(request)
     loop = asyncio.get_running_loop()
     wait_end = loop.time() + _wait_s(request)

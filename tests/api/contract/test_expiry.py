@@ -1,175 +1,124 @@
-"""A write or a transaction treats a document as expired only once the database has deleted it."""
+"""No call finds an expired document, no write inherits from one, and a `ttl` concerns only its own document."""
 
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from datetime import UTC, datetime, timedelta
+from contextlib import suppress
+from datetime import timedelta
 
 import pytest
 
 import pynori
-from pynori.api import document
 from pynori.client.http import HttpClient
-from pynori.errors import AlreadyExists, DocumentDoesNotExist, DuplicateValue
-from pynori.runtime.time.clock import SystemClock
-from tests.api.contract.conftest import create_multi_master
+from pynori.errors import DocumentDoesNotExist
+from tests.api.contract.conftest import create_multi_master, create_sharded
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.usefixtures("late_first_sweep")
 LEASE = "leases/1"
-WRITES = {
-    "delete by condition": lambda leases: leases.where(leases.fields.holder == "ada").delete(),
-    "delete of a page": lambda leases: leases.where(leases.fields.holder == "ada").limit(5).delete(),
-    "update by condition": lambda leases: leases.where(leases.fields.holder == "ada").update(uses=1),
-    "claim": lambda leases: leases.where(leases.fields.holder == "ada").claim(holder="bob"),
-    "update": lambda leases: leases.update(LEASE, uses=1),
-    "update function": lambda leases: leases.update(1, lambda lease: lease.update(uses=1)),
-    "increment": lambda leases: leases.increment(LEASE, uses=1),
-    "migration": lambda leases: leases.migrate(lambda lease: lease.update(uses=1), name="count uses"),
+PLACES = ["memory", "folder", "joined", "server", "cluster", "multi-master", "sharded", "strong shards"]
+LOAD = "from Rooms as room load room.lease as lease select lease.holder"
+CALLS = {
+    "get": lambda db, leases: leases.get(1) is not None,
+    "get of the database": lambda db, leases: db.get(LEASE) is not None,
+    "get_many": lambda db, leases: leases.get_many([1, 2]) != [None, None],
+    "len": lambda db, leases: len(leases),
+    "scan": lambda db, leases: list(db.scan(prefix="leases/")),
+    "find": lambda db, leases: leases.where(leases.fields.holder == "ada").all(),
+    "page": lambda db, leases: leases.where().order_by(leases.fields.holder).limit(5).all(),
+    "columns": lambda db, leases: db.query("from Leases").to_arrow().num_rows,
+    "count": lambda db, leases: leases.where(leases.fields.holder == "ada").count(),
+    "RQL": lambda db, leases: db.query("from Leases where holder = 'ada'"),
+    "groups": lambda db, leases: db.query("from Leases group by holder select count(), holder"),
+    "report": lambda db, leases: leases.where().group_by(leases.fields.holder),
+    "include": lambda db, leases: any(db.query(LOAD)[0].values()),
+    "counter": lambda db, leases: db.backend.operations.counters(LEASE),
+    "transaction": lambda db, leases: db.transaction(lambda session: session.get(leases, 1)) is not None,
+    "claim": lambda db, leases: leases.where(leases.fields.holder == "ada").claim(holder="bob"),
+    "update": lambda db, leases: leases.update(1, {"@metadata": {"@expires": "2999-01-01"}}),
+    "increment of a counter": lambda db, leases: leases.counters(1).increment("uses"),
 }
 
 
 def put_lease(db, hours_left, **options):
-    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
     leases = db.collection("Leases", **options)
     leases.put({"holder": "ada"}, id=LEASE, ttl=timedelta(hours=hours_left))
     return leases
 
 
-def shift_client_clock(patch, hours):
-    class ShiftedClock:
-        def now(self):
-            return datetime.now(UTC) + timedelta(hours=hours)
-
-    patch.setattr(document, "SystemClock", ShiftedClock)
-
-
-def renew_around(db, leases, write):
-    """Renew the lease in a transaction that reads it in time, and commits after a write has found it expired."""
-    shifts = [-2]
-
-    def renew(session):
-        with pytest.MonkeyPatch.context() as patch:
-            shift_client_clock(patch, shifts.pop() if shifts else 0)
-            lease = session.get(leases, LEASE)
-        if lease is None:
-            return False
-        with ThreadPoolExecutor(1) as pool, suppress(DocumentDoesNotExist):
-            assert not pool.submit(write, leases).result()
-        session.metadata(lease)["@expires"] = "2999-01-01T00:00:00Z"
-        return True
-
-    return db.transaction(renew)
-
-
-def test_a_lease_that_a_write_has_skipped_is_not_renewed(db):
-    for name, write in WRITES.items():
-        leases = put_lease(db, -1)
-        assert not renew_around(db, leases, write), name
-        assert db.backend.read_latest(LEASE) is None, name
-
-
-def test_a_client_whose_clock_is_ahead_writes_what_has_not_expired(db, monkeypatch):
-    shift_client_clock(monkeypatch, 2)
-    for name, write in WRITES.items():
-        assert write(put_lease(db, 1)), name
-
-
-def test_a_client_whose_clock_is_ahead_takes_neither_the_id_nor_the_value_of_a_lease(db, monkeypatch):
-    leases = put_lease(db, 1, unique=["holder"])
-    shift_client_clock(monkeypatch, 2)
-    for key in (LEASE, 1, "1"):
-        with pytest.raises(AlreadyExists):
-            leases.insert({"holder": "bob"}, id=key)
-    with pytest.raises(DuplicateValue):
-        leases.put({"holder": "ada"})
-    assert db.transaction(lambda session: session.where(leases, leases.fields.holder == "ada").count()) == 1
-    assert db.transaction(lambda session: session.get(leases, LEASE)) == {"holder": "ada"}
-
-
-def test_an_error_about_a_lease_that_has_not_expired_is_discarded(db, monkeypatch):
+def put_expired_lease(db):
+    """The last write lets it expire, and no call follows that could have it deleted."""
     leases = put_lease(db, 1)
-    shift_client_clock(monkeypatch, 2)
-    assert db.transaction(lambda session: session.get(leases, LEASE)["holder"]) == "ada"
+    leases.counters(1).increment("uses")
+    return put_lease(db, -1)
 
 
-def test_nothing_expires_once_expiration_is_disabled(db):
+def check_calls(db):
+    db.collection("Rooms").put({"lease": LEASE})
+    for name, call in [*CALLS.items()] * 2:  # A shape that recurs takes a faster path.
+        leases = put_expired_lease(db)
+        with suppress(DocumentDoesNotExist):
+            assert not call(db, leases), name
+        assert db.get(LEASE) is None, name
+
+
+@pytest.mark.parametrize("connect", PLACES, indirect=True)
+def test_no_call_finds_an_expired_document(db):
+    check_calls(db)
+
+
+def test_no_call_finds_one_on_the_shards_of_a_single_server(server):
+    """It reads them without calls between them."""
+    with pynori.open(create_sharded(server.url, "local")) as db:
+        check_calls(db)
+
+
+def test_a_new_document_inherits_nothing(db):
+    writes = [
+        lambda leases: leases.put({}, id=LEASE),
+        lambda leases: leases.insert({}, id=1),
+        lambda leases: leases.put_many([{"id": 1}, {"id": 2}, {"id": 3}], id="id"),
+        lambda leases: db.put(LEASE, {}),
+    ]
+    for write in writes:
+        write(put_expired_lease(db))
+        assert db.get(LEASE).metadata.keys().isdisjoint({"@counters", "@expires"})
+
+
+def test_a_ttl_concerns_only_its_document(db):
+    db.put("invoices/1", {"@metadata": {"@expires": "2001-01-01"}})
     leases = put_lease(db, -1)
-    assert leases.get(LEASE) is None
+    assert db.collections() == {"Invoices": 1} and db.backend.operations.configuration("Expiration") is None
     db.backend.operations.configure("Expiration", {"Disabled": True})
-    assert db.transaction(lambda session: session.get(leases, LEASE)) == {"holder": "ada"}
-    assert leases.update(LEASE, lambda lease: lease.update(uses=1))["uses"] == 1
-    wait_until(lambda: leases.get(LEASE) is not None)
+    assert len(put_lease(db, -1)) == 0
+    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+    assert db.get("invoices/1") is None and len(leases) == 0
 
 
-def test_an_upsert_under_the_id_of_an_expired_document_inherits_no_counter(db):
-    leases = put_lease(db, 1, unique=["holder"])
-    lease = leases[LEASE]
-    leases.counters(LEASE).increment("uses")
-    put_lease(db, -1)
-    assert leases.upsert(lease, on="holder", ttl=60) == LEASE
-    assert db.backend.operations.counters(LEASE) == {}
+def test_a_copy_does_not_expire_with_its_original(db):
+    leases, archive = put_lease(db, 1), db.collection("Archives")
+    lease = leases[1]
+    archive.put(lease, id=1)
+    archive.put_many([lease])
+    leases.put(lease, id=2)
+    db.put("leases/3", lease)
+    with db.session() as session:
+        session.put(leases[1], id="leases/4")
+    leases.put(lease)
+    db.put(LEASE, lease)
+    archive.put(lease, id=5, ttl=60)
+    expiring = {document.id: document.metadata["@ttl"] for document in db.scan() if "@expires" in document.metadata}
+    assert expiring == {LEASE: True, "archives/5": True} and len(db) == 7
 
 
-def leases_on(nodes, name):
-    leases = []
+def holders_on(nodes, name):
+    holders = []
     for url in nodes:
         with HttpClient(url) as client:
-            leases += client.call("GET", f"/databases/{name}/docs?startsWith={LEASE}")["Results"]
-    return [(lease["holder"], lease["@metadata"].get("@counters")) for lease in leases]
+            holders += client.call("GET", f"/databases/{name}/docs?startsWith={LEASE}")["Results"]
+    return [(lease["holder"], lease["@metadata"].get("@counters")) for lease in holders]
 
 
-@contextmanager
-def paused_replication(nodes, name):
-    def pause(value):
-        for url in nodes:
-            with HttpClient(url) as client:
-                client.call("POST", f"/databases/{name}/admin/replication/pause?value={value}")
-
-    pause("true")
-    try:
-        yield
-    finally:
-        pause("false")
-
-
-def insert_lease(db, leases):
-    leases.insert({"holder": "bob"}, id=LEASE)
-
-
-def take_free_lease(db, leases):
-    db.transaction(lambda session: session.get(leases, LEASE) or session.put({"holder": "bob"}, id=LEASE))
-
-
-@pytest.mark.parametrize("replace", [insert_lease, take_free_lease])
-def test_lagging_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes, replace):
-    with pynori.open(create_multi_master(nodes[0], replace.__name__)) as db:
-        leases = put_lease(db, 1)
-        leases.counters(LEASE).increment("uses")
-        leases.put({"holder": "eve"}, id=LEASE, ttl=-60)
-        wait_until(lambda: leases_on(nodes, db.name) == [("eve", ["uses"])] * 3)
-        with paused_replication(nodes, db.name):
-            replace(db, leases)
-        wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
-
-
-@pytest.mark.parametrize("gives_up", [False, True])
-def test_a_transaction_that_writes_nothing_does_not_undo_a_renewal_on_another_node(nodes, gives_up):
-    def find_free(session):
-        assert session.get(leases, LEASE) is None
-        if gives_up:
-            session.put({"holder": "eve"}, id=LEASE)
-            raise InterruptedError
-
-    with pynori.open(create_multi_master(nodes[0], f"renewal{gives_up}")) as db:
-        leases = put_lease(db, -1)
-        wait_until(lambda: leases_on(nodes, db.name) == [("ada", None)] * 3)
-        other_url = next(url for url in nodes if url != db.backend.router.nodes[0].url)
-        with paused_replication(nodes, db.name), HttpClient(other_url) as client:
-            renewed = {"holder": "bob", "@metadata": {"@collection": "Leases"}}
-            client.call("PUT", f"/databases/{db.name}/docs?id={LEASE}", renewed)
-            with suppress(InterruptedError):
-                db.transaction(find_free)
-        wait_until(lambda: leases_on(nodes, db.name) == [("bob", None)] * 3)
+def test_all_replicas_get_a_fresh_document_in_place_of_an_expired_one(nodes):
+    with pynori.open(create_multi_master(nodes[0], "fresh")) as db:
+        put_expired_lease(db).put({"holder": "bob"}, id=LEASE)
+        wait_until(lambda: holders_on(nodes, db.name) == [("bob", None)] * 3)
 
 
 def test_an_early_expiry_frees_the_atomic_guard(server, url):
@@ -178,28 +127,6 @@ def test_an_early_expiry_frees_the_atomic_guard(server, url):
     with pynori.open(url) as db, HttpClient(server.url) as client:
         client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
         leases = put_lease(db, -1)
-        assert WRITES["claim"](leases) is None
+        assert CALLS["claim"](db, leases) is None
         client.call("POST", f"/databases/{db.name}/bulk_docs", batch)
         assert leases[LEASE] == {}
-
-
-def test_a_session_changes_the_matches_that_the_database_keeps(db, monkeypatch):
-    leases = put_lease(db, 1)
-    shift_client_clock(monkeypatch, 2)
-    with db.session() as session:
-        assert session.where(leases, leases.fields.holder == "ada").update(uses=1) == 1
-    assert db.get(LEASE)["uses"] == 1
-
-
-@pytest.mark.parametrize("year", [2020, 2200])
-def test_the_writer_follows_a_clock_that_a_test_has_replaced(monkeypatch, year):
-    times = [datetime(year, 1, 1, tzinfo=UTC)]
-    monkeypatch.setattr(SystemClock, "now", lambda clock: times[-1])
-    with pynori.open("mem://") as db:
-        leases = put_lease(db, 1, unique=["holder"])
-        with pytest.raises(DuplicateValue):
-            leases.put({"holder": "ada"})
-        assert leases.upsert({"holder": "ada"}, on="holder", ttl=60) == LEASE
-        times.append(times[0] + timedelta(hours=2))
-        assert WRITES["claim"](leases) is None
-        assert leases.put({"holder": "ada"}) != LEASE

@@ -2,7 +2,6 @@
 
 import contextvars
 import itertools
-from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
@@ -167,40 +166,16 @@ def test_a_renewal_does_not_keep_a_value_that_was_taken_after_the_expiry(db: pyn
     assert users.get("users/old") is None
 
 
-def test_a_renewal_and_a_taker_of_an_expired_value_do_not_both_succeed(db: pynori.Database) -> None:
-    stop_sweeping(db)
-    users = db.collection("Users", unique=["email"])
-
-    def race(key):
-        email = f"{key}@example.com"
-        id = users.put({"email": email}, ttl=-60)
-        version = db.backend.read_latest(id).change_vector
-
-        def renew():
-            with suppress(errors.Conflict):
-                users.put({"email": email}, id=id, ttl=3_600, expected_change_vector=version)
-
-        def take():
-            with suppress(errors.DuplicateValue):
-                users.put({"email": email})
-
-        has_run = run_with_rival(db, renew, take, key)
-        assert [user["email"] for user in users].count(email) == 1
-        return has_run
-
-    check_each_step(race)
-
-
-def test_a_batch_takes_the_values_of_many_expired_documents_or_of_none(db: pynori.Database) -> None:
+def test_a_batch_takes_the_values_of_many_expired_documents(db: pynori.Database) -> None:
     stop_sweeping(db)
     users = db.collection("Users", unique=["email", "name"])
     values = [{"email": f"{number}@example.com", "name": f"user {number}"} for number in range(20)]
-    expired_ids = [users.put(value, ttl=-60) for value in values]
+    for value in values:
+        users.put(value, ttl=-60)
     live_id = users.put({"email": "live@example.com"})
     with pytest.raises(errors.DuplicateValue) as refusal:
         users.put_many([*values, {"email": "live@example.com"}])
     assert refusal.value.document_id == live_id
-    assert all(db.backend.read_latest(id) is not None for id in expired_ids)
     new_ids = users.put_many(values)
     assert {user.id for user in db.scan(prefix="users/")} == {live_id, *new_ids}
 
@@ -220,25 +195,6 @@ def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_ren
     assert not users[ids[0]].metadata["@expires"].startswith("2099")
     with pytest.raises(errors.DuplicateValue):
         users.put({"email": "a"})
-
-
-@pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
-def test_the_check_of_the_other_id_deletes_no_document_of_another_collection(db: pynori.Database, write) -> None:
-    stop_sweeping(db)
-    db.put("7", {"total": 1}, collection="Invoices")
-    db.collection("Invoices").put({"total": 1}, id="7", ttl=-60)
-    write(db.collection("Items"), 7)
-    assert db.backend.read_latest("7").collection == "Invoices"
-
-
-def test_a_write_deletes_no_due_document_after_expiration_is_disabled(db: pynori.Database) -> None:
-    stop_sweeping(db)
-    items = db.collection("Items")
-    items.put({"by": "nobody"}, id="7", ttl=-60)
-    db.backend.operations.configure("Expiration", {"Disabled": True})
-    with pytest.raises(errors.AlreadyExists):
-        items.insert({"by": "call"}, id=7)
-    assert items[7]["by"] == "nobody"
 
 
 UPDATES = {

@@ -140,7 +140,7 @@ MUTANTS = {
         "pynori.parts.runner", "if task.needs_clock else", "if False else"
     ),
     "an expiry is an ordinary deletion": one(
-        "pynori.documents.time_rules", "            batch.flags = Flag.EXPIRED\n", ""
+        "pynori.documents.expiry", "    batch.flags = Flag.EXPIRED\n", ""
     ),
     "a request id is not kept": one(
         "pynori.http.handlers.request_ids", "write, Receipt(id.name, digest))",

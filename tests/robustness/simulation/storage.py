@@ -360,9 +360,6 @@ class Writer:
     def enforce_locks(self, enforces: bool) -> None:
         self.real.enforce_locks(enforces)
 
-    def enable_expiration(self, clock: Callable[[], int] | None) -> None:
-        self.real.enable_expiration(clock)
-
     def limit_ages(self, ticks: int) -> None:
         self.real.limit_ages(ticks)
 

@@ -1,0 +1,189 @@
+"""Expiry in transactions, read-only folders, copies of a database, and under a clock that a test has set."""
+
+import asyncio
+import random
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from pynori_core.tools import check
+from pynori_core.values import due_documents
+
+import pynori
+from pynori.client.http import HttpClient
+from pynori.documents.guards import Guards, PrecedenceRequest
+from pynori.errors import ConcurrencyError
+from pynori.runtime.time.clock import SystemClock
+from tests.api.test_verbs import run
+from tests.waiting import wait_until
+
+BY_USER = "from t in docs.Tokens select new { t.user }"
+
+
+class SetClock:
+    """Sets the program's time of day, which then stands still."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, year: int) -> None:
+        self._time = datetime(year, 1, 1, tzinfo=UTC)
+        monkeypatch.setattr(SystemClock, "now", lambda clock: self._time)
+
+    def tick(self, seconds: int) -> None:
+        self._time += timedelta(seconds=seconds)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SetClock:
+    return SetClock(monkeypatch, 2020)
+
+
+def test_a_transaction_runs_again_if_what_it_has_read_expires(memory, clock) -> None:
+    seats = memory.collection("Seats")
+    seen = []
+
+    def renew(session):
+        seen.append(hold := session.get(seats, 1))
+        clock.tick(61)
+        if hold is not None:
+            session.metadata(hold)["@expires"] = "2999-01-01"
+
+    seats.put({}, id=1, ttl=60)
+    memory.transaction(renew)
+    assert seen == [{}, None] and len(seats) == 0
+
+
+def test_a_session_does_not_revive_what_has_expired_since_its_read(memory, clock) -> None:
+    seats = memory.collection("Seats")
+    seats.put({}, id=1, ttl=60)
+    with pytest.raises(ConcurrencyError), memory.session() as session:
+        session.metadata(session.get(seats, 1))["@expires"] = "2999-01-01"
+        clock.tick(61)
+
+
+def test_steady_expiries_do_not_starve_a_transaction(memory, clock) -> None:
+    seats = memory.collection("Seats")
+
+    def count(session):
+        held_count = session.where(seats, seats.fields.is_held == True).count()  # noqa: E712
+        clock.tick(1)
+        session.put({"held": held_count}, id="reports/1")
+        return held_count
+
+    for seconds in range(1, 100):
+        seats.put({"is_held": True}, ttl=seconds)
+    assert 0 < memory.transaction(count) < 99
+
+
+def test_a_read_does_not_wait_for_precedence(memory, clock) -> None:
+    seats = memory.collection("Seats")
+    seats.put({}, id=1, ttl=60)
+    precedence = memory.backend.take_precedence(PrecedenceRequest(30_000, 1_000, read_ids=["seats/1"]))
+    clock.tick(61)
+    assert seats.get(1) is None and memory.backend.parts().database.precedence.find(precedence)
+    with pytest.raises(ConcurrencyError):
+        memory.backend.confirm_reads({"seats/1": "A:1-" + memory.id}, Guards(precedence=precedence))
+
+
+def test_a_frozen_future_deletes_only_what_was_written_since_the_opening(tmp_path: Path, monkeypatch) -> None:
+    with pynori.open(tmp_path) as db:
+        db.collection("Leases").put({}, id="real", ttl=3_600)
+    with pynori.open(tmp_path) as db:
+        leases = db.collection("Leases")
+        leases.put({}, id="tested", ttl=3_600)
+        SetClock(monkeypatch, 2999)
+        assert [lease.id for lease in leases] == ["leases/real"]
+
+
+def test_asyncio_finds_no_expired_document() -> None:
+    async def read() -> None:
+        async with pynori.aopen("mem://") as db:
+            tokens = db.collection("Tokens")
+            for call in (lambda: tokens.get(1), lambda: db.get("tokens/1"), lambda: db.query("from Tokens")):
+                await tokens.put({}, id=1, ttl=-1)
+                assert not await call() and await tokens.count() == 0
+
+    asyncio.run(read())
+
+
+def test_threads_that_meet_the_same_expired_documents_all_succeed(memory) -> None:
+    tokens = memory.collection("Tokens")
+
+    def churn(number: int) -> bool:
+        tokens.put({}, id=number % 5, ttl=-1)
+        return tokens.get(number % 5 + 5) is None and len(tokens) <= 4
+
+    with ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(churn, range(200)))
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("key", [None, bytes(range(32))])
+def test_a_reader_hides_expired_documents_and_changes_no_file(tmp_path: Path, key: bytes | None, clock) -> None:
+    with pynori.open(tmp_path, key=key) as db:
+        tokens = db.collection("Tokens")
+        with db.batch() as batch:
+            for number in range(5_000):
+                tokens.put({"user": "ada"}, id=number, ttl=60 if number else None, batch=batch)
+        tokens.attachments(1).put("file", b"of ada")
+        db.put_index("ByUser", BY_USER)
+        assert len(db.query("from index ByUser")) == 5_000
+        last_etag, position = db.last_etag, db.watch().position
+    files = files_in(tmp_path)
+    with pynori.open(tmp_path, read_only=True, key=key) as db:
+        assert len(db.query("from index ByUser")) == 5_000
+        clock.tick(61)
+        assert db.get("tokens/1") is None and len(db.collection("Tokens")) == 1
+        assert len(db.query("from index ByUser")) == len(db.query("from Tokens where user = 'ada'")) == 1
+        # The folder will give the next etags to other changes.
+        assert db.last_etag == last_etag and db.watch().position == position
+        assert [item.id for item in db.changes()] == ["tokens/0"]
+    assert files_in(tmp_path) == files
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ["copy db new"],
+        ["export --folder db --output all.jsonl", "import all.jsonl --folder new --create"],
+        ["compact db"],
+    ],
+)
+def test_a_ttl_goes_wherever_its_document_does(tmp_path: Path, monkeypatch, steps: list[str]) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pynori.open("db") as db:
+        db.collection("Tokens").put({}, id=1, ttl=timedelta(days=1))
+    for step in steps:
+        run(*step.split())
+    SetClock(monkeypatch, 2999)
+    with pynori.open("db" if "compact" in steps[0] else "new", read_only=True) as db:
+        assert db.get("tokens/1") is None and len(db) == 0
+
+
+def test_a_server_sweeps_while_no_call_comes(server, url: str) -> None:
+    with pynori.open(url) as db, HttpClient(server.url) as client:
+        db.collection("Tokens").put({}, id=1, ttl=-1)
+        wait_until(lambda: client.call("GET", f"/databases/{db.name}/stats")["CountOfDocuments"] == 0)
+
+
+def test_the_schedule_has_exactly_the_times_of_the_documents(tmp_path: Path) -> None:
+    seed = random.randrange(2**32)
+    print("seed", seed)
+    rand = random.Random(seed)
+    years = {}
+    with pynori.open(tmp_path) as db:
+        for _ in range(300):
+            id, year, by_ttl = f"rows/{rand.randrange(12)}", rand.randrange(2900, 2910), rand.random() < 0.5
+            years.pop(id, None)
+            if rand.random() < 0.2:
+                db.delete(id)
+            elif rand.random() < 0.2:
+                db.put(id, {})
+            else:
+                db.put(id, {"@metadata": {"@expires": f"{year}-01-01", "@ttl": by_ttl}})
+                years[id] = (not by_ttl, year, id)
+        with db.backend.snapshot() as snapshot:
+            ids = [head.id for by_ttl in (True, False) for _, head in due_documents(snapshot, by_ttl, b"", 2**63, 99)]
+    assert ids == sorted(years, key=years.get) and check(tmp_path) == []
