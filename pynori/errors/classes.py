@@ -626,16 +626,6 @@ class UnclaimedValues(Overloaded):
         self.claims = claims or []
 
 
-class ExpiredOwners(Overloaded):
-    """Expired documents have unique values that a batch claims. `owners` has their ids and change vectors."""
-
-    code = "expired_owners"
-
-    def __init__(self, message: str, owners: list[tuple[str, str]] | None = None) -> None:
-        super().__init__(message)
-        self.owners = owners or []
-
-
 class NotSupportedInSharding(OperationFailed):
     """A sharded database cannot do this. The message says why."""
 

@@ -23,7 +23,6 @@ from pynori.errors.classes import (
     DocumentConflict,
     DocumentDoesNotExist,
     DuplicateValue,
-    ExpiredOwners,
     ExpressionFailed,
     InternalError,
     InvalidArgument,
@@ -137,8 +136,6 @@ def from_engine(error: engine.EngineError) -> PynoriError:
         ours = _from_unique_refusal(description)
     elif claims := getattr(error, "claims", None):
         ours = UnclaimedValues(str(error), claims)
-    elif owners := getattr(error, "expired_owners", None):
-        ours = ExpiredOwners(str(error), owners)
     elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
         ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):

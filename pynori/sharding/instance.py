@@ -35,7 +35,6 @@ from pynori.documents.script_extensions import SHARD_ANSWERS, answer
 from pynori.errors import (
     DatabaseClosed,
     DatabaseNotRelevant,
-    ExpiredOwners,
     Overloaded,
     PynoriError,
     ShardMoved,
@@ -566,7 +565,7 @@ class ShardInstance:
             with self._database.contents.held(contents):
                 await copy_contents(self._database, self.shards, intent.coordinator, contents)
                 return await self._participant.prepare(id, intent, claims, deadline)
-        except UnclaimedValues, ExpiredOwners:
+        except UnclaimedValues:
             raise
         except Unavailable as error:  # The lock may be taken, so no other member must get the part under this id.
             raise ShardMoved(error.message) from error

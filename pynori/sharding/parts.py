@@ -32,7 +32,7 @@ from pynori.documents import attachments
 from pynori.documents.contents import Content
 from pynori.documents.kinds import Kind
 from pynori.documents.series import commands as series_commands
-from pynori.errors import DuplicateValue, ExpiredOwners, PartLocked, ShardMoved, UnclaimedValues, with_our_errors
+from pynori.errors import DuplicateValue, PartLocked, ShardMoved, UnclaimedValues, with_our_errors
 from pynori.runtime.system.rand import Rand
 
 # What `command_buckets` gives for a command without a bucket. A LOCAL command stays on this instance, ANY_SHARD is a
@@ -168,6 +168,6 @@ def raise_first(errors: Sequence[BaseException]) -> None:
 
 
 def _rank_of(error: BaseException) -> tuple[bool, ...]:
-    """As in a single writer, unique values count after other conditions, and a refused batch deletes no owner."""
-    later_kinds = (ExpiredOwners, PartLocked | ShardMoved, UnclaimedValues, DuplicateValue)
+    """As in a single writer, unique values count after other conditions."""
+    later_kinds = (PartLocked | ShardMoved, UnclaimedValues, DuplicateValue)
     return tuple(isinstance(error, kind) for kind in later_kinds)

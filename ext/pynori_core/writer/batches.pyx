@@ -45,7 +45,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
         writer.unique.command_index = index
         if unlikely(writer.unique.suspects.size != 0 or claims.size != 0) and is_last_note(&command, size - position):
             failure.command = 0
-            code = rules_check(writer, claims, etag, results, failure)
+            code = rules_check(writer, claims, results, failure)
             claims.size = 0
             if code != OK:
                 return batch_fail(writer, code, commands, failure)
@@ -105,7 +105,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     if likely(writer.unique.suspects.size == 0 and claims.size == 0):
         return OK
     failure.command = 0
-    code = rules_check(writer, claims, etag, results, failure)
+    code = rules_check(writer, claims, results, failure)
     return OK if code == OK else batch_fail(writer, code, commands, failure)
 
 

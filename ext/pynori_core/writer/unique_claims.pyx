@@ -13,17 +13,13 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from pynori_core.base cimport (
     E_BUSY, E_NOT_FOUND, OK, Output, error_set, output_append, output_clear, output_init, output_release, store32_be,
 )
-from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, VECTOR_TEXT_MAX, Command, CommandFailure, Item, Text, VectorEntry, command_decode, item_vector,
-    vector_format,
-)
+from pynori_core.documents cimport ID_KEY_SIZE_MAX, Command, CommandFailure, Item, Text, command_decode
 from pynori_core.encoding cimport BlittableValue, blittable_count, blittable_get
 from pynori_core.values cimport IndexRecord, collection_key_read, output_text, record_read
 
 cdef enum:                             # ErrorDetail.offset of an E_BUSY
     REFUSAL_UNCLAIMED = 20
-    REFUSAL_EXPIRED_OWNERS = 21
-    REFUSAL_UNKNOWN_RULE = 22
+    REFUSAL_UNKNOWN_RULE = 21
 
 # Followed by the key of the collection, the key of the value in the rule's index without the number of that, and the
 # value. Equal values have equal claims.
@@ -33,16 +29,10 @@ cdef packed struct ClaimHeader:
     uint16_t key_size
     uint32_t value_size
 
-cdef packed struct ExpiredOwner:       # followed by its change vector and its id
-    uint16_t vector_count
-    uint16_t id_size
-
 cdef struct ClaimCheck:                # of one batch
     ShardLock claims
     bint has_claims
-    uint64_t etag_before               # the last one before the batch
     Output missing                     # claims
-    Output expired                     # ExpiredOwners
 
 # In place of claims: the batch is committed, after a trial under its locks, and no rule may refuse it any more.
 COMMITTED = b"\0"
@@ -58,25 +48,19 @@ cdef Span claims_of(const uint8_t* commands, size_t size) noexcept nogil:
     return order.body
 
 
-cdef int rules_check(Writer* writer, Span claims, uint64_t etag_before, Output* results,
-                     CommandFailure* failure) noexcept nogil:
+cdef int rules_check(Writer* writer, Span claims, Output* results, CommandFailure* failure) noexcept nogil:
     """Examine the suspects and the claims of a batch, and forget the suspects."""
     cdef ClaimCheck check
     check.has_claims = lock_decode(claims, &check.claims)
-    check.etag_before = etag_before
     output_init(&check.missing, 0)
-    output_init(&check.expired, 0)
     cdef bint is_committed = claims.size == 1
     cdef int code = OK if is_committed else suspects_check(writer, &check, results, failure)
     if code == OK and check.has_claims:
         code = foreign_claims_check(writer, &check, results, failure)
-    code = code or check.missing.failure or check.expired.failure
+    code = code or check.missing.failure
     if code == OK and check.missing.size:
-        code = refuse_with_list(REFUSAL_UNCLAIMED, &check.missing, results, failure)
-    if code == OK and check.expired.size:
-        code = refuse_with_list(REFUSAL_EXPIRED_OWNERS, &check.expired, results, failure)
+        code = refuse_unclaimed(&check.missing, results, failure)
     output_release(&check.missing)
-    output_release(&check.expired)
     output_clear(&writer.unique.suspects)
     return code
 
@@ -88,7 +72,7 @@ cdef int suspects_check(Writer* writer, ClaimCheck* check, Output* results, Comm
     cdef size_t offset = 0
     cdef int code = OK
     while code == OK and offset < suspects.size:
-        suspect = <const Suspect*>(suspects.data + offset)  # The deletion of an expired owner adds none.
+        suspect = <const Suspect*>(suspects.data + offset)
         offset += sizeof(Suspect) + suspect.key_size
         failure.command = suspect.command_index
         code = unique_rules_of(writer, suspect.collection, &rules)
@@ -124,7 +108,7 @@ cdef int own_claim_check(Writer* writer, ClaimCheck* check, const Suspect* suspe
     if check.missing.failure != OK or not (check.has_claims and lock_lists(&check.claims, LOCK_KEYS, claim, False)):
         return check.missing.failure
     check.missing.size = start
-    code = owners_seek(writer, rule, key, item.etag, &owners) or expired_owner_list(writer, check, &owners)
+    code = owners_seek(writer, rule, key, item.etag, &owners)
     if code != OK or owners.live_count == 0:
         return code
     cdef BlittableValue taker = root_of(item.body, item.body_size)
@@ -156,13 +140,13 @@ cdef int foreign_claims_check(Writer* writer, ClaimCheck* check, Output* results
         header = <const ClaimHeader*>claim.data
         if claim.size < sizeof(ClaimHeader) or claim.size != claim_size(header):
             return refuse_payload(failure)
-        code = foreign_claim_check(writer, check, header, results, failure)
+        code = foreign_claim_check(writer, header, results, failure)
         if code != OK:
             break
     return code
 
 
-cdef int foreign_claim_check(Writer* writer, ClaimCheck* check, const ClaimHeader* claim, Output* results,
+cdef int foreign_claim_check(Writer* writer, const ClaimHeader* claim, Output* results,
                              CommandFailure* failure) noexcept nogil:
     """Refuse the batch if a document of this shard has a value that it gives to one of another shard."""
     cdef Text collection_key = Text(<const uint8_t*>(claim + 1), claim.collection_key_size)
@@ -189,7 +173,6 @@ cdef int foreign_claim_check(Writer* writer, ClaimCheck* check, const ClaimHeade
     output_append(&writer.unique.value, collection_key.data + collection_key.size + claim.key_size, claim.value_size)
     code = values.work.failure or writer.unique.value.failure
     code = code or owners_seek(writer, &rule, output_text(&values.work), 0, &owners)
-    code = code or expired_owner_list(writer, check, &owners)
     if code != OK or owners.live_count == 0:
         return code
     cdef BlittableValue owner = root_of(owners.live.body, owners.live.body_size)
@@ -210,28 +193,7 @@ cdef BlittableValue rule_named_by(Writer* writer, const ClaimHeader* claim) noex
     return root_of(NULL, 0)
 
 
-cdef int expired_owner_list(Writer* writer, ClaimCheck* check, Owners* owners) noexcept nogil:
-    """List an expired owner for deletion. This batch cannot delete it, since another one may have locked it.
-
-    One that this batch has written is not stored yet, and counts as live.
-    """
-    cdef ExpiredOwner listed
-    cdef Item item
-    if owners.live_count or owners.expired_key_size == 0:
-        return OK
-    cdef int code = document_find(&writer.tables, owners.expired_key, owners.expired_key_size, &item)
-    if code == OK and item.etag > check.etag_before:
-        owners.live = item
-        owners.live_count = 1
-    elif code == OK:
-        listed = ExpiredOwner(<uint16_t>item_vector(&writer.tables, &item, writer.vector), item.header.id_size)
-        output_append(&check.expired, &listed, sizeof(ExpiredOwner))
-        output_append(&check.expired, writer.vector, listed.vector_count * sizeof(VectorEntry))
-        output_append(&check.expired, item.id, item.header.id_size)
-    return code
-
-
-cdef int refuse_with_list(int refusal, const Output* listed, Output* results, CommandFailure* failure) noexcept nogil:
+cdef int refuse_unclaimed(const Output* listed, Output* results, CommandFailure* failure) noexcept nogil:
     """The list takes the place of the batch's results."""
     output_clear(results)
     output_append(results, listed.data, listed.size)
@@ -239,7 +201,7 @@ cdef int refuse_with_list(int refusal, const Output* listed, Output* results, Co
         return results.failure
     error_set(&failure.detail, E_BUSY, b"nothing was written, because a new unique value has to be checked in all "
               b"shards first. Try again.")
-    failure.detail.offset = refusal
+    failure.detail.offset = REFUSAL_UNCLAIMED
     return E_BUSY
 
 
@@ -248,26 +210,16 @@ cdef inline bint is_claim_refusal(const CommandFailure* failure) noexcept nogil:
 
 
 cdef int claim_refusal_describe(exception, uint64_t refusal, const Output* listed) except -1:
-    """Give an exception its `claims`, or the id and the change vector of its `expired_owners`."""
-    cdef const ExpiredOwner* owner
-    cdef const VectorEntry* vector
-    cdef char text[VECTOR_TEXT_MAX]
+    """Give an exception the `claims` that its batch lacks."""
     cdef size_t offset = 0
     cdef size_t size
-    cdef list items = []
+    cdef list claims = []
     while offset < listed.size:
-        if refusal == REFUSAL_UNCLAIMED:
-            size = claim_size(<const ClaimHeader*>(listed.data + offset))
-            items.append(listed.data[offset:offset + size])
-        else:
-            owner = <const ExpiredOwner*>(listed.data + offset)
-            vector = <const VectorEntry*>(owner + 1)
-            size = sizeof(ExpiredOwner) + owner.vector_count * sizeof(VectorEntry) + owner.id_size
-            id = (<const char*>(vector + owner.vector_count))[:owner.id_size].decode()
-            items.append((id, text[:vector_format(vector, owner.vector_count, text)].decode()))
+        size = claim_size(<const ClaimHeader*>(listed.data + offset))
+        claims.append(listed.data[offset:offset + size])
         offset += size
     exception.refusal = refusal
-    setattr(exception, "claims" if refusal == REFUSAL_UNCLAIMED else "expired_owners", items)
+    exception.claims = claims
     return 0
 
 

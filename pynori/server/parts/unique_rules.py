@@ -13,18 +13,14 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from pynori_core.documents import now_ticks
-
 from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.model.strong import Stage, conversion_of, is_multi_master, is_strong, is_wanted, is_wanted_with
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.time_rules import EXPIRATION
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import Suspension, UniqueRule
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
-from pynori.parts import expiration
 from pynori.parts.catalog import catalog_of
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
@@ -89,7 +85,6 @@ class DatabaseUniqueRules(Part):
         self.rules = catalog_of(record).rules
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
-        self._expires = EXPIRATION in expiration.rules_of(record)
         enforced = self.rules
         suspension = None
         if enforced and self._is_replicated:
@@ -154,7 +149,7 @@ class DatabaseUniqueRules(Part):
     @with_our_errors
     def _problem_of(self, rule: UniqueRule) -> Problem | None:
         with closing(self._database.snapshot()) as snapshot:
-            ids = first_duplicate(snapshot, rule, now_ticks() if self._expires else 0)
+            ids = first_duplicate(snapshot, rule)
         if ids is None:
             return None
         text = f"the rule '{rule.name}' has duplicates, such as the documents '{ids[0]}' and '{ids[1]}'"

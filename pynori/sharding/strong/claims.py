@@ -10,13 +10,9 @@ from hashlib import blake2b
 from typing import Final
 
 import msgspec
-from pynori_core.documents import Batch
 from pynori_core.writer import encode_claims
 
-from pynori import limits
-from pynori.documents.kinds import Flag
-from pynori.errors import DuplicateValue, ExpiredOwners, with_our_errors
-from pynori.sharding.parts import Part
+from pynori.errors import DuplicateValue
 
 _KEY_PREFIX: Final = b"\xff"  # No id has this byte, since it is not UTF-8.
 
@@ -43,16 +39,6 @@ class Claims(msgspec.Struct, array_like=True, frozen=True):
         """Yield the keys that stand for the values in a lock."""
         for claim in (*self.own, *self.foreign):
             yield _KEY_PREFIX + blake2b(claim, digest_size=16).digest()
-
-
-@with_our_errors
-def deletion_of(expired: ExpiredOwners) -> Part:
-    """Return the commands that delete some expired documents, unless one of them has changed."""
-    batch = Batch()
-    batch.flags = Flag.EXPIRED
-    for id, change_vector in dict(expired.owners[: limits.BATCH_COMMANDS_MAX]).items():
-        batch.delete(id, change_vector)
-    return Part.of_documents(batch)
 
 
 def note_more_owners(errors: Sequence[BaseException]) -> None:

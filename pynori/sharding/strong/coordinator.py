@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -26,8 +26,6 @@ from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import (
     ClusterTransactionConcurrency,
-    ConcurrencyError,
-    ExpiredOwners,
     OutcomeNotKnown,
     Overloaded,
     PartLocked,
@@ -41,9 +39,9 @@ from pynori.errors import (
 from pynori.runtime.scheduling import gil
 from pynori.runtime.system.rand import Rand
 from pynori.sharding.parts import Part, Split, raise_first, split_batch
-from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.shards import Instance, Shards
 from pynori.sharding.strong import calls
-from pynori.sharding.strong.claims import Claims, deletion_of, note_more_owners
+from pynori.sharding.strong.claims import Claims, note_more_owners
 from pynori.sharding.strong.conditions import Condition, holds
 from pynori.sharding.strong.notes import FORMAT_VERSION, GENERATION, AgreedNotes, Decision, Intent
 from pynori.sharding.strong.participant import Participant, is_large
@@ -76,7 +74,6 @@ class _Attempt:
     asked: dict[int, Shard] = field(default_factory=dict)
     proposals: list[int] = field(default_factory=list)  # of a timestamp
     unclaimed: dict[int, list[bytes]] = field(default_factory=dict)  # the claims that shards have missed
-    expired: dict[int, ExpiredOwners] = field(default_factory=dict)  # the owners that they have found
     aborting: asyncio.Task[None] | None = None
 
     @contextmanager
@@ -86,9 +83,6 @@ class _Attempt:
             yield
         except UnclaimedValues as error:
             self.unclaimed[number] = error.claims
-            raise
-        except ExpiredOwners as error:
-            self.expired[number] = error
             raise
 
 
@@ -133,9 +127,6 @@ class Coordinator:
                 return await self._run(attempt, terms)
             except PartLocked:
                 waits = True
-            except ExpiredOwners as error:
-                await together(self._delete_expired(attempt, number) for number in attempt.expired)
-                raise ShardMoved(error.message) from error
             except UnclaimedValues:
                 if attempt.aborting is not None:  # Its locks would be in the way.
                     await asyncio.wait([attempt.aborting], timeout=calls.PATIENCE_S)
@@ -143,16 +134,6 @@ class Coordinator:
                     attempt.unclaimed[self._home_number] = await self._home.find_claims(own)
             for number, unclaimed in attempt.unclaimed.items():
                 claims.setdefault(number, set()).update(unclaimed)
-
-    async def _delete_expired(self, attempt: _Attempt, number: int) -> None:
-        """Delete the former owners of some values in one shard. A renewal that is under way would keep the values."""
-        expired = attempt.expired[number]
-        deletion = await gil.run(len(expired.owners) > limits.GIL_STEP_ITEMS, partial(deletion_of, expired))
-        shard = attempt.others.get(number) or self._shards.map.group(self.own.name)
-        if shard is None:  # The home has been replaced.
-            return
-        with suppress(ConcurrencyError, UnknownOutcome, OutcomeNotKnown):  # The next attempt looks again.
-            await self._shards.call(shard, "write", self.own, deletion, writes=True)
 
     def _new_attempt(
         self,
