@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import Batch
 
     from pynori.documents.catalog import Catalog, CatalogChange
+    from pynori.documents.collection_operations import Order, Progress
     from pynori.documents.edits import Edit
     from pynori.documents.guards import Guards, PrecedenceRequest
     from pynori.documents.statistics import DatabaseStatistics
@@ -229,6 +230,12 @@ class Operations(Protocol):
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         """Patch or delete the documents that a query finds, and return their number. `query` is the request's JSON."""
+
+    def begin_collection_operation(self, order: Order) -> Progress:
+        """Begin a rename or a drop. The result is about another order if that one has to end first."""
+
+    def collection_progress(self, id: str) -> Progress:
+        """Wait a moment for the end of a rename or a drop, and return its progress."""
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""

@@ -641,29 +641,30 @@ class Collection[T]:
 
     @ordered("_database")
     def drop(self) -> int:
-        """Delete all documents of any class, and return their number. The unique fields and the schema go too.
+        """Delete all documents of any class, and return their number. The unique rules and the schema stay.
 
-        Attachments, counters and time series go with their documents. Revisions are treated as in any delete. The call
-        is not atomic; repeat it if it is interrupted. Unique fields that this object was opened with stay in force.
+        Attachments, counters and time series go with their documents. Revisions are treated as in any delete. The
+        database finishes the work even if this call is interrupted, and spares documents that are written meanwhile.
         """
         from pynori.api import renaming
 
-        return renaming.drop(self._database, self.name, self._declared_rules)
+        return renaming.drop(self._database, self.name)
 
     @ordered("_database")
     def rename(self, name: str, *, merge: bool = False, full_ids: bool = False) -> int:
-        """Move all documents to a collection of another name, and return how many this call has moved.
+        """Move all documents to a collection of another name, and return their number.
 
-        They keep their ids, attachments, counters, time series and revisions. Unique fields and the schema follow them.
-        Each document moves atomically, but the collection does not; repeat the call if it is interrupted. This object
+        They keep their ids, attachments, counters, time series and revisions. Unique rules and the schema move too.
+        Each document moves atomically, and the database finishes the work even if this call is interrupted. This object
         keeps the old name. Keys such as `7` stop finding the documents, which `full_ids=True` has to confirm.
 
         Raises:
             AlreadyExists: The other collection has documents. Pass `merge=True` to add to them.
+            InvalidArgument: A static index, a subscription or a task names this collection.
         """
         from pynori.api import renaming
 
-        return renaming.rename(self.documents, name, self._declared_rules, merge=merge, full_ids=full_ids)
+        return renaming.rename(self.documents, name, merge=merge, full_ids=full_ids)
 
     # ---- attachments, counters, time series and revisions
 

@@ -26,6 +26,7 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, OtherProtocol, Reply
 from pynori.client.router import RANGE_IS_BEYOND_END, Router
+from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress
 from pynori.documents.restore_points import RestorePoint, choose_named
 from pynori.documents.wire import ExpiryResult, SeriesArrays
 from pynori.errors import (
@@ -124,6 +125,20 @@ class ServerOperations:
         result, node = self._operate_on_node(call)
         writes.await_replicas(self._router, self._name, node)
         return int(result["Total"] - result.get("Skipped", 0))
+
+    def begin_collection_operation(self, order: Order) -> Progress:
+        return msgspec.json.decode(_checked(self._send("POST", "/collections/operations", order)).body, type=Progress)
+
+    def collection_progress(self, id: str) -> Progress:
+        call = msgspec.structs.replace(self._call("GET", "/collections/operations", id=id), more_ms=WAIT_MS_MAX)
+        try:
+            reply, node = self._router.send(call)
+            progress = msgspec.json.decode(_checked(reply).body, type=Progress)
+            if progress.has_ended:
+                self._note_writes_on(node)
+            return progress
+        finally:
+            self._changed()
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         reply = self._send("GET", f"/{CONFIGURATION_PATHS[field]}/config")

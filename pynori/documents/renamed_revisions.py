@@ -13,6 +13,7 @@ from itertools import takewhile
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
+from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import history, is_deletion, json_of, members_of
 from pynori.text.filters import lower
@@ -60,5 +61,5 @@ def _document_json(snapshot: DocumentSnapshot, id: str) -> bytes:
 
 def _has_moved_from(json: bytes, collection: str) -> bool:
     metadata = members_of(members_of(json)["@metadata"])
-    names = msgspec.json.decode(metadata.get("@former-collections", b"[]"))
+    names = msgspec.json.decode(metadata.get(FORMER_COLLECTIONS, b"[]"))
     return isinstance(names, list) and any(lower(str(name)) == lower(collection) for name in names)

@@ -165,6 +165,19 @@ class ValueIndexes:
         """Drop the automatic indexes that no find has used for long. This blocks."""
         self._try_change(lambda: self._drop_all(self._unused_at(hour_now())))
 
+    async def drop_automatic(self, collection: str) -> None:
+        """Drop the automatic indexes of a collection, after any change that another thread is making."""
+
+        def automatic() -> list[StoredIndex]:
+            return list(filter(self._is_automatic, self.stored(key_of(collection))))
+
+        def drop() -> None:
+            with self._changing:
+                self._drop_all(automatic())
+
+        if automatic():
+            await asyncio.to_thread(drop)
+
     def _try_change(self, change: Callable[[], None]) -> None:
         """Make a change, unless another thread is making one or the database takes none at present."""
         if not self._changing.acquire(blocking=False):

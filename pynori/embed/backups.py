@@ -31,6 +31,7 @@ from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.recovery.copy_hold import is_unconfirmed_copy
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
+from pynori.documents import collection_operations
 from pynori.embed.definitions import FolderDefinitions, read_configuration
 from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.embed.purging import Purger
@@ -120,6 +121,7 @@ class _FolderSource(Source):
     def moment(self) -> Iterator[Moment]:
         static, automatic = FolderDefinitions(self._directory, self.database_id, self.key).index_tables(self.name)
         record = {"Indexes": static, "AutoIndexes": automatic, **read_configuration(self._directory, self.key)}
+        record.pop(collection_operations.FIELD, None)  # A restore must not go on with a drop.
         with closing(self.snapshot()) as snapshot:
             yield Moment(snapshot, SystemClock().now(), record)
 

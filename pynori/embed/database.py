@@ -67,6 +67,8 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     database.connected.closers.callback(folder.close)
     if options.join:
         database.connected.reopen = partial(rejoin, folder, options, None, database.id)
+    if not options.read_only and isinstance(database.backend, Held):
+        database.backend.finish_interrupted()
     if options.read_only and database.backend.is_local and database.connected.expires():
         warn_caller(
             f"nothing deletes the expired documents of {directory} while it has no writer, so len(), scans and RQL "

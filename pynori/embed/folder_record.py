@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pynori.documents.catalog import FIELD, Catalog
 from pynori.embed.folder_files import CONFIGURATION
@@ -12,6 +12,8 @@ from pynori.runtime.files import filesystem
 from pynori.runtime.files.folders import RULES_FILE
 from pynori.security.keys import Key
 from pynori.upgrade.embed import EmbeddedFolder, with_old_rules
+
+_OPERATIONS: Final = "CollectionOperations"
 
 
 class FolderRecord(NamedTuple):
@@ -22,7 +24,16 @@ class FolderRecord(NamedTuple):
     @property
     def needs_parts(self) -> bool:
         """Whether the record asks for more than the writer does by itself."""
-        return bool(self.fields.keys() - {FIELD})
+        return bool(self.fields.keys() - {FIELD, _OPERATIONS})
+
+    @property
+    def unfinished_ids(self) -> list[str]:
+        """The ids of the renames and drops that were interrupted."""
+        if _OPERATIONS not in self.fields:
+            return []
+        from pynori.documents.collection_operations import operations_in
+
+        return [operation.order.id for operation in operations_in(self.fields) if not operation.has_ended]
 
 
 def read_record(directory: Path | None, database_id: str, key: Key | None) -> FolderRecord:

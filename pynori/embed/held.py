@@ -138,7 +138,13 @@ class Held(Backend):
                 self._writer.enforce_unique(encode_rules(record.catalog.rules))
             if record.needs_parts:
                 self.parts()
+            if not options.read_only:
+                with contextlib.suppress(PynoriError):  # Queries report damaged indexes, and the next order the rest.
+                    if record.unfinished_ids:
+                        self.operations.start_collection_operations()
         except BaseException:
+            if self._parts is not None:
+                self._parts.close()
             self._writer.close()
             store.close()
             raise
@@ -153,6 +159,14 @@ class Held(Backend):
         except BaseException:
             own_folder.close()
             raise
+
+    def finish_interrupted(self) -> None:
+        """Wait for the renames and drops that were unfinished when the files were opened, while they make progress."""
+        with contextlib.suppress(PynoriError):
+            for id in self._record_at_open.unfinished_ids:
+                progress = self.operations.collection_progress(id)
+                while not (progress.has_ended or progress.obstacle):
+                    progress = self.operations.collection_progress(id)
 
     @property
     def _directory(self) -> Path | None:

@@ -34,6 +34,7 @@ from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.write_order import WriteOrder
 from pynori.documents.catalog import Catalog, CatalogChange
+from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
@@ -75,7 +76,7 @@ _EFFECTS: dict[str, Effect] = {  # of the calls that are forwarded by name, exce
     "append_series": "write", "change_subscription": "write", "configure": "write", "change_catalog": "write",
     "delete_attachment": "write", "delete_counter": "write", "delete_index": "write", "delete_series": "write",
     "expire": "write", "put_indexes": "write", "reset_index": "write",
-    "change_matching": "write",
+    "change_matching": "write", "begin_collection_operation": "write",
     "end_abandoned": "release", "end_precedence": "release", "release_moment": "release",
 }  # fmt: skip
 _OpenFiles = Callable[[local_sockets.FileLock], Held]
@@ -641,6 +642,20 @@ class _JoinedOperations:
             lambda held: getattr(held.operations, name)(*arguments),
             lambda way: way.call(name, *arguments),
             more_ms,
+            _EFFECTS.get(name, "read"),
+        )
+
+    def begin_collection_operation(self, order: Order) -> Progress:
+        return self._progress("begin_collection_operation", order)
+
+    def collection_progress(self, id: str) -> Progress:
+        return self._progress("collection_progress", id)
+
+    def _progress(self, name: str, argument: object) -> Progress:
+        return self._joined._run(
+            lambda held: getattr(held.operations, name)(argument),
+            lambda channel: msgspec.convert(channel.call(name, argument), Progress),
+            WAIT_MS_MAX,
             _EFFECTS.get(name, "read"),
         )
 

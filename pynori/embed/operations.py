@@ -39,10 +39,12 @@ from pynori.letters import to_lower
 from pynori.runtime.files.bound_folder import BoundFolder, require_own_files
 
 if TYPE_CHECKING:
+    from pynori.documents.collection_operations import Order, Progress
     from pynori.documents.kinds import ExtensionCommand
     from pynori.documents.wire import ExpiryResult, SeriesArrays
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
+    from pynori.parts.collections.part import CollectionOperations
 
 PROBE_TEXT = "This is a test."
 
@@ -98,6 +100,27 @@ class HeldOperations:
                 return int(result["Total"] - result.get("Skipped", 0))
 
         return parts.on_loop(change)
+
+    def begin_collection_operation(self, order: Order | dict[str, Any]) -> Progress:
+        from pynori.documents.collection_operations import read_order
+
+        part = self.start_collection_operations()
+        return self._held.parts().on_loop(lambda: part.begin(read_order(order), is_by_admin=True))
+
+    def collection_progress(self, id: str) -> Progress:
+        part = self.start_collection_operations()
+        return self._held.parts().on_loop(lambda: part.progress(id))
+
+    def start_collection_operations(self) -> CollectionOperations:
+        """Return the part that runs renames and drops. It resumes the unfinished ones when it starts."""
+        from pynori.embed.collection_operations import part_of
+
+        indexes, parts = self._held.loaded_queries().indexes, self._held.parts()
+
+        async def start() -> CollectionOperations:
+            return part_of(parts, indexes)
+
+        return parts.on_loop(start)
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         return self._held.parts().configuration(field) if self._held.has_parts else None

@@ -206,20 +206,34 @@ class EmbeddedParts:
         if field not in CONFIGURATIONS:
             raise InvalidArgument(f"the field must be one of {', '.join(CONFIGURATIONS)}, got {field!r:.60}")
         checked = CONFIGURATIONS[field](value) if field != CATALOG else None  # That takes only changes.
-        directory = self.database.directory
-        if directory is not None and data_directory_of(directory) is not None:
+        if self.belongs_to_server:
             raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
 
         async def change() -> None:
             new = PARTIAL_CHANGES[field](self._record.get(field), value) if field in PARTIAL_CHANGES else checked
-            if (record := {**self._record, field: new}) != self._record:
-                if directory is not None:
-                    save_configuration(directory, record, self.database.options.key)
-                self._follow(record)
-                if field == CATALOG:
-                    await self.database.finish_writes()  # The writer stores its rules, for the C API.
+            await self.replace_fields({field: new})
 
         self.on_loop(change)
+
+    @property
+    def belongs_to_server(self) -> bool:
+        directory = self.database.directory
+        return directory is not None and data_directory_of(directory) is not None
+
+    @property
+    def record(self) -> dict[str, Any]:
+        """The fields that are set, which the caller must not change."""
+        return self._record
+
+    async def replace_fields(self, fields: Mapping[str, Any]) -> None:
+        """Change the record, on the event loop. A server's folder has no file for it, and forgets the change."""
+        if (record := {**self._record, **fields}) == self._record:
+            return
+        if self.database.directory is not None and not self.belongs_to_server:
+            save_configuration(self.database.directory, record, self.database.options.key)
+        self._follow(record)
+        if CATALOG in fields:
+            await self.database.finish_writes()  # The writer stores its rules, for the C API.
 
     @property
     def catalog(self) -> Catalog:
@@ -267,7 +281,7 @@ class EmbeddedParts:
             from pynori.subscriptions.part import Subscriptions
 
             directory = self.database.directory
-            if directory is not None and data_directory_of(directory) is not None:
+            if self.belongs_to_server:
                 raise OperationFailed("this folder belongs to a server, which stores its subscriptions. Use its URL.")
 
             def save(entries: object) -> None:

@@ -163,6 +163,9 @@ names the `Rule`, its `UniqueFields`, and the `Id` of the document that has the 
 `ConcurrencyException`. `POST /admin/catalog` declares and removes rules, with the `CatalogChange` of
 `pynori/documents/catalog.py`.
 
+`POST /collections/operations` [renames or drops a collection](python-rules.md#renaming-and-dropping-a-collection).
+`pynori/documents/collection_operations.py` defines its `Order`, and the `Progress` that both it and `GET` return.
+
 `POST /bulk_docs/edit` serves the [updates](python-rules.md#writes-in-one-request) of `pynori.open`, and takes a request
 id. `pynori/documents/edits.py` defines its body, and `finds.py` the plan of the condition
 `pynori.find()`, by which that client queries. `POST /bulk_docs/upsert` serves `Collection.upsert`, with

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
+from pynori.documents.collection_operations import has_unfinished
 from pynori.documents.database import Database
 from pynori.documents.time_rules import TIME_RULES
 from pynori.parts.catalog import DatabaseCatalog, checked_catalog
@@ -69,4 +70,4 @@ class Parts:
 
 def has_periodic_work(record: Mapping[str, Any]) -> bool:
     """Return whether these parts have work to do even while nobody uses the database, so that it must stay loaded."""
-    return bool(rules_of(record)) or has_policies(record)
+    return bool(rules_of(record)) or has_policies(record) or has_unfinished(record)

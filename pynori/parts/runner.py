@@ -38,6 +38,7 @@ class Task:
     # The id of a user-defined ongoing task, which has its own responsible node. With 0, the first member of the
     # database that is able to runs the task.
     id = 0
+    preferred_node = ""  # For a task without an id: the member that runs it, while that one is able to.
     definition: object = None  # a task with another definition replaces this one
     interval_ms: float | None = None  # between the starts of two runs; None: it is done when `run` returns
     delay_ms: float = 0  # before the first run, also after a pause

@@ -3,15 +3,14 @@
 import asyncio
 from contextlib import closing
 from dataclasses import dataclass
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 import pynori
-from pynori.api import renaming
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument
+from pynori.errors import AlreadyExists, CollectionMismatch, DuplicateValue, InvalidArgument, SchemaViolation
+from pynori.parts.collections.work import StageWork
 from pynori.queries import by_query
 from tests.documents.test_replication import pull, with_two
 from tests.dumps.remote import Remote
@@ -56,22 +55,23 @@ def assert_batch_spares(db):
     assert (len(old), len(db.collection("New"))) == (0, 8)
 
 
-def before_step(monkeypatch, db, number, act):
-    """Call a function between the read and the write of one of a rename's transactions."""
-    write = db.connected.write
-    transactions = []
+def before_step(monkeypatch, number, act):
+    """Let a rename or a drop write one document at a time, and call a function between one read and its write."""
+    write_rows = StageWork._write_rows
+    steps = []
 
-    def disturbed(transaction):
-        transactions.append(transaction)
-        if len(transactions) == number:
-            act()
-        return write(transaction)
+    async def disturbed(work, rows):
+        steps.append(rows)
+        if len(steps) == number:
+            await asyncio.to_thread(act)
+        await write_rows(work, rows)
 
-    monkeypatch.setattr(db.connected, "write", disturbed)
+    monkeypatch.setattr(pynori.limits, "BY_QUERY_BATCH", 1)
+    monkeypatch.setattr(StageWork, "_write_rows", disturbed)
 
 
-def interrupt():
-    raise KeyboardInterrupt
+def fail():
+    raise InvalidArgument("a document is refused")
 
 
 def to_cents(part):
@@ -83,10 +83,10 @@ def revert(server, db, id, change_vector):
         client.call("POST", f"/databases/{db.name}/revisions/revert/docs", {"IdToChangeVector": {id: change_vector}})
 
 
-def test_an_interrupted_rename_resumes(memory, monkeypatch):
+def test_a_rename_that_a_document_has_stopped_can_be_repeated(memory, monkeypatch):
     parts = fill(memory)
-    before_step(monkeypatch, memory, 2, interrupt)
-    with pytest.raises(KeyboardInterrupt):
+    before_step(monkeypatch, 2, fail)
+    with pytest.raises(InvalidArgument, match="Each document is in"):
         parts.rename("Items")
     assert (len(parts), len(memory.collection("Items"))) == (3, 1)
     assert parts.rename("Items") == 3
@@ -100,7 +100,7 @@ def test_writes_during_a_rename_are_kept(db, monkeypatch):
         parts.put({"number": 4})
 
     parts = fill(db)
-    before_step(monkeypatch, db, 2, write)
+    before_step(monkeypatch, 2, write)
     assert parts.rename("Items") == 4
     assert_moved(db)
     assert sorted(item["number"] for item in db.collection("Items")) == [0, 1, 4, 20]
@@ -116,18 +116,20 @@ def test_an_ordinary_put_still_cannot_change_the_collection(memory):
 
 
 def test_watches_and_indexes_of_extensions_follow(memory):
-    def sums(name):
-        return [sum(row["N"] for row in memory.query(f"from index '{name}{kind}' select N")) for kind in "CS"]
+    def sums():
+        return [sum(row["N"] for row in memory.query(f"from index 'Items{kind}' select N")) for kind in "CS"]
 
     parts = fill(memory)
-    for name in ("Parts", "Items"):
-        memory.put_index(f"{name}C", f"counters.{name}.Select(c => new {{ N = c.Value }})")
-        memory.put_index(f"{name}S", f"timeSeries.{name}.Select(s => new {{ N = s.Count }})")
-    assert (sums("Parts"), sums("Items")) == ([3, len(TIMES)], [0, 0])
+    memory.put_index("ItemsC", "counters.Items.Select(c => new { N = c.Value })")
+    memory.put_index("ItemsS", "timeSeries.Items.Select(s => new { N = s.Count })")
+    assert sums() == [0, 0]
     changes = parts.watch(timeout=0)
     parts.rename("Items")
     assert [change.kind for change in changes] == ["delete"] * 4
-    assert (sums("Parts"), sums("Items")) == ([0, 0], [3, len(TIMES)])
+    assert sums() == [3, len(TIMES)]
+    for name, source in ("PartsC", "counters.Parts"), ("PartsS", "timeSeries.Parts"):
+        memory.put_index(name, f"{source}.Select(row => new {{ N = 1 }})")
+        assert list(memory.query(f"from index '{name}' select N")) == []
 
 
 def test_an_incremental_backup_has_the_rename(tmp_path):
@@ -274,8 +276,8 @@ def test_a_second_rename_merges_only_on_request_and_with_equal_migrations(db):
 
 def test_a_drop_ends_an_unfinished_rename(memory, monkeypatch):
     parts = fill(memory)
-    before_step(monkeypatch, memory, 2, interrupt)
-    with pytest.raises(KeyboardInterrupt):
+    before_step(monkeypatch, 2, fail)
+    with pytest.raises(InvalidArgument):
         parts.rename("Items")
     parts.drop()
     parts.put({})
@@ -290,15 +292,6 @@ def test_chosen_keys_are_refused_without_a_class_too(memory, key):
     with pytest.raises(InvalidArgument, match="full_ids"):
         parts.rename("Items")
     assert parts.rename("Items", full_ids=True) == 1
-
-
-def test_a_collection_keeps_the_unique_fields_that_it_was_opened_with(memory):
-    parts = memory.collection("Parts", unique=["sku"])
-    for empty in (parts.drop, lambda: parts.rename("Items")):
-        empty()
-        parts.put({"sku": 1})
-        with pytest.raises(DuplicateValue):
-            parts.put({"sku": 1})
 
 
 def test_the_rules_of_an_empty_collection_move(memory):
@@ -410,28 +403,41 @@ def test_a_batch_that_could_not_spare_a_document_is_refused(server, url, mode, i
         assert len(parts) == 4
 
 
-def test_a_resumed_rename_stores_no_duplicate(memory, monkeypatch):
+def test_no_duplicate_enters_either_name_during_a_rename(db, monkeypatch):
+    def write_duplicates():
+        for name, number in ("Items", 1), ("Parts", 3):
+            with pytest.raises(DuplicateValue):
+                db.collection(name).put({"number": number})
+        with pytest.raises(SchemaViolation):
+            db.collection("Items").put({})
+        refused.append(True)
+
+    refused = []
+    fill(db)
+    parts = db.collection("Parts", unique=["number"])
+    parts.set_schema({"required": ["number"]})
+    before_step(monkeypatch, 2, write_duplicates)
+    assert (parts.rename("Items"), refused) == (4, [True])
+
+
+def test_a_value_that_both_names_have_taken_stops_a_rename(memory, monkeypatch):
     fill(memory)
-    parts = memory.collection("Parts", unique=["number"])
-    before_step(monkeypatch, memory, 2, interrupt)
-    with pytest.raises(KeyboardInterrupt):
+    parts, items = memory.collection("Parts", unique=["number"]), memory.collection("Items")
+    before_step(monkeypatch, 2, lambda: items.put({"number": 3}, id="rival"))
+    with pytest.raises(DuplicateValue):
         parts.rename("Items")
-    (moved,) = memory.collection("Items")
-    rival = parts.put({"number": moved["number"]})
+    assert sorted(memory.catalog()) == ["Items", "Parts"]
     with pytest.raises(DuplicateValue, match="cannot be merged"):
         parts.rename("Items")
-    parts.delete(rival)
-    assert parts.rename("Items") == 3
+    items.delete("rival")
+    parts.rename("Items")
+    assert_moved(memory)
 
 
-def test_a_merge_checks_a_common_rule_once_and_holds_the_smaller_collection(memory, monkeypatch):
-    fill(memory)
-    parts, items = (memory.collection(name, unique=["number"]) for name in ("Parts", "Items"))
-    items.put({"number": 9})
-    unique_values = Mock(wraps=renaming._unique_values)
-    monkeypatch.setattr(renaming, "_unique_values", unique_values)
-    assert parts.rename("Items", merge=True) == 4
-    assert [call.args[1] for call in unique_values.call_args_list] == ["Items", "Parts"]
+def test_documents_need_not_fit_the_schema_that_moves_with_them(db):
+    parts = fill(db)
+    parts.set_schema({"required": ["name"]})
+    assert parts.rename("Items") == 4
 
 
 def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_change(memory):
@@ -446,7 +452,7 @@ def test_a_full_list_of_compressed_collections_refuses_a_rename_before_any_chang
 def test_a_rename_that_has_moved_nothing_does_not_allow_a_merge(memory):
     parts, items = fill(memory), memory.collection("Items")
     items.set_schema({"required": ["name"]})
-    with pytest.raises(pynori.errors.SchemaViolation):
+    with pytest.raises(SchemaViolation):
         parts.rename("Items")
     items.put({"name": "other"})
     with pytest.raises(AlreadyExists):

@@ -9,7 +9,8 @@ from playwright.sync_api import Browser, Page, expect
 
 import pynori
 from pynori import Migration, Rename
-from pynori.api.migrations.history import MIGRATIONS, Record, record_id
+from pynori.api.migrations.history import Record
+from pynori.documents.collection_names import MIGRATIONS, record_id
 from tests.access.conftest import Node, node  # noqa: F401  (a fixture)
 from tests.studio.administering import fill, main, menu, row
 from tests.studio.conftest import MARKUP, check_accessibility, click, confirm, press, visit, watched_page

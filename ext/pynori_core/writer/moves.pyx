@@ -1,4 +1,4 @@
-"""Lets a put *move* a document to another collection, with its extensions (`pynori/api/renaming.py`).
+"""Lets a put *move* a document to another collection, with its extensions (`pynori/parts/collections/`).
 
 Such a put expects a change vector, and the list `@former-collections` in its metadata ends with the name of the
 collection that the document is in. Nothing is deleted. Other instances receive ordinary versions.

@@ -12,12 +12,13 @@ from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
 from pynori.api.migrations.former_names import admit_single, check_collection, warn_of_unrelated_list
-from pynori.api.migrations.history import Record, record_id, validate_list, validate_order
+from pynori.api.migrations.history import Record, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.rename_check import check_rename
 from pynori.api.migrations.runner import Runner
 from pynori.api.names import folded, plural
+from pynori.documents.collection_names import record_id
 from pynori.errors import InvalidArgument, PynoriError
 
 _CALLER_LEVEL: Final = 5  # of the program's frame, for a warning

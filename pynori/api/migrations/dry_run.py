@@ -15,7 +15,7 @@ from pynori.api.document import METADATA, stored_members
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, MigrationExample, MigrationReport, takes_step
 from pynori.api.migrations.freezing import Freezer
-from pynori.api.migrations.history import MIGRATIONS, Record
+from pynori.api.migrations.history import Record
 from pynori.api.migrations.progress import Progress
 from pynori.api.migrations.rename import Rename
 from pynori.api.migrations.runner import bind
@@ -28,6 +28,7 @@ from pynori.api.migrations.workspace import Change, Workspace, version_of
 from pynori.api.names import folded
 from pynori.api.records import Stored
 from pynori.api.values import decode_with_texts, to_json
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.errors import SchemaViolation
 from pynori.runtime.system.rand import SystemRand
 from pynori.schemas.schema import Schema, describe

@@ -8,29 +8,17 @@ fingerprints of the function, which a record has from its start, and the *forwar
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
-from pynori.api.backend import Backend, Command
-from pynori.api.document import body_of, decode
+from pynori.api.backend import Backend
+from pynori.api.document import decode
 from pynori.api.migrations.definitions import Migration
 from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
-from pynori.api.migrations.history import MIGRATIONS, Record, is_renamed, key_of, read_history, record_id
+from pynori.api.migrations.history import Record, is_renamed, key_of, read_history
 from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
+from pynori.documents.collection_names import forwarding_id
 from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
-
-_FORWARDINGS: Final = "@renamed"  # in the id of a forwarding, in place of a collection's name
-
-
-def forward(old_name: str, new_name: str) -> list[Command]:
-    """Return the commands that note where the documents of a collection have gone."""
-    forwarding = Command(_forwarding_id(old_name), body_of({"To": new_name}, MIGRATIONS))
-    return [forwarding, Command(_forwarding_id(new_name), None)]
-
-
-def _forwarding_id(collection: str) -> str:
-    return record_id(_FORWARDINGS, f"{collection}/@to")
 
 
 def _present_name(backend: Backend, collection: str) -> str:
@@ -38,7 +26,7 @@ def _present_name(backend: Backend, collection: str) -> str:
     seen = set()
     while folded(collection) not in seen:
         seen.add(folded(collection))
-        if (forwarding := backend.read_latest(_forwarding_id(collection))) is not None:
+        if (forwarding := backend.read_latest(forwarding_id(collection))) is not None:
             collection = decode(forwarding.json)["To"]
     return collection
 
@@ -56,7 +44,7 @@ def check_collection(backend: Backend, migration: Migration) -> None:
     message = (
         f"the migration '{migration.name}' would miss the documents that were renamed from '{old_name}' to "
         f"'{new_name}'. Name '{new_name}' in all their migrations; the finished ones do not run again. If "
-        f"'{old_name}' is another collection now, delete the document '{_forwarding_id(old_name)}'."
+        f"'{old_name}' is another collection now, delete the document '{forwarding_id(old_name)}'."
     )
     if not _has_documents(backend, old_name):
         raise InvalidArgument(message)

@@ -14,9 +14,9 @@ from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
 from pynori.api.migrations.rename import Rename
 from pynori.api.names import folded
 from pynori.api.records import Stored
+from pynori.documents.collection_names import MIGRATIONS, record_id
 from pynori.errors import InvalidArgument, OperationFailed
 
-MIGRATIONS: Final = "@migrations"
 SEQUENCE_ID: Final = "@migration-sequence"
 VERSION: Final = 2
 
@@ -62,10 +62,6 @@ class Record(msgspec.Struct, frozen=True, rename="pascal"):
         return Command(id, body_of(msgspec.to_builtins(self), MIGRATIONS), expected)
 
 
-def record_id(collection: str, name: str) -> str:
-    return f"{MIGRATIONS}/{collection}/{name}"
-
-
 def key_of(migration: Migration | MigrationState) -> str:
     return folded(record_id(migration.collection, migration.name))
 
@@ -74,7 +70,7 @@ def read_history(backend: Backend) -> list[tuple[MigrationState, Record]]:
     """Return all recorded migrations in their order, first those of `Collection.migrate`, which have none."""
     history = []
     for document in backend.scan(f"{MIGRATIONS}/", None, "", 0, None, False):
-        if "Last" not in document:  # the mark or the forwarding of a collection's rename
+        if "Last" not in document:  # a mark or a forwarding, from a collection's rename or drop
             continue
         record = msgspec.convert(document, Record)
         path = document.id.partition("/")[2]

@@ -19,7 +19,8 @@ from pynori.api.document import body_of, decode
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.definitions import Migration, identify
 from pynori.api.migrations.exact_fingerprints import exact_fingerprint_of
-from pynori.api.migrations.history import MIGRATIONS, SEQUENCE_ID, VERSION, Record, key_of, record_id, validate_order
+from pynori.api.migrations.history import SEQUENCE_ID, VERSION, Record, key_of, validate_order
+from pynori.documents.collection_names import MIGRATIONS, record_id
 from pynori.errors import ConcurrencyError, PynoriError
 from pynori.runtime.scheduling.threads import sleep
 from pynori.runtime.system.rand import SystemRand

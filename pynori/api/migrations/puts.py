@@ -12,10 +12,10 @@ from typing import Any, Final
 from pynori.api.document import METADATA, Document
 from pynori.api.migrations.freezing import Freezer, children_of, containers_in
 from pynori.api.values import decode_with_texts
+from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.errors import InvalidArgument
 
 EXTENSIONS: Final = ("@attachments", "@counters", "@timeseries")
-FORMER_COLLECTIONS: Final = "@former-collections"
 _NOT_COPIED: Final = (*EXTENSIONS, "@flags", FORMER_COLLECTIONS)  # These describe one stored document.
 
 

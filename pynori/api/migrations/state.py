@@ -18,11 +18,11 @@ from typing import Any, Final, NoReturn
 from pynori import limits
 from pynori.api.document import body_of
 from pynori.api.migrations.freezing import Freezer, containers_in
-from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.numbers import decimal_of
 from pynori.api.migrations.state_values import StateCodec, validate_types
 from pynori.api.migrations.workspace import Workspace
 from pynori.api.values import decode_with_texts
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.errors import InvalidArgument
 from pynori.runtime.time.builtin import Builtin, builtin_time
 

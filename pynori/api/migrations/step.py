@@ -10,11 +10,12 @@ from pynori.api.keys import are_same_ids, collision
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
 from pynori.api.migrations.class_marks import always_needs_mark
-from pynori.api.migrations.puts import EXTENSIONS, FORMER_COLLECTIONS, Put
+from pynori.api.migrations.puts import EXTENSIONS, Put
 from pynori.api.migrations.state import Entries, StepState, note_seen
 from pynori.api.migrations.workspace import Copy, Workspace
 from pynori.api.models import DICTS, Model, model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
+from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.numbers import id_prefix
 from pynori.errors import AlreadyExists, CollectionMismatch, DocumentDoesNotExist, InvalidArgument
 

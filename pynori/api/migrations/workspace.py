@@ -23,7 +23,6 @@ from pynori.api.mapping.instances import is_instance
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.class_marks import MarkWriter
 from pynori.api.migrations.freezing import Freezer, make_freezable
-from pynori.api.migrations.history import MIGRATIONS
 from pynori.api.migrations.lost_marks import StoredMarks
 from pynori.api.migrations.numbers import plain_floats
 from pynori.api.migrations.puts import EXTENSIONS, Puts
@@ -33,6 +32,7 @@ from pynori.api.records import ReceivedDocument, Stored
 from pynori.api.spellings import with_stored_numbers
 from pynori.api.untyped import encode
 from pynori.api.values import decode_with_texts, to_json
+from pynori.documents.collection_names import MIGRATIONS
 from pynori.errors import InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller
 

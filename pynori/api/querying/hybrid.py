@@ -9,10 +9,8 @@ then applied to its results.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, TypeVar
 
@@ -26,6 +24,7 @@ from pynori.api.querying.paths import FieldPath
 from pynori.api.querying.rows import Row
 from pynori.api.querying.rql import Clause, all_of, any_of
 from pynori.api.querying.spellings import search_clause
+from pynori.documents.collection_names import index_name_part, stems_prefix
 from pynori.documents.csharp_paths import csharp_access
 from pynori.errors import IndexDoesNotExist, InvalidArgument
 from pynori.letters import to_lower
@@ -33,7 +32,6 @@ from pynori.letters import to_lower
 T = TypeVar("T")
 _RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
 _RANKS_MIN: Final = 100  # Each search ranks at least so many, since two middling ranks can beat a single good one.
-_NAME_LENGTH_MAX: Final = 60  # of each readable part of an index's name
 _BY_SCORE: Final = " order by score()"
 
 
@@ -80,7 +78,7 @@ class WordSearch:
         values = {f"t{position}": access for position, access in enumerate(accesses)}
         members = ", ".join(f"{name} = d{access}" for name, access in values.items())
         return {
-            "Name": f"{index_prefix(collection)}{_name_part(' '.join(accesses))}/{self._language}",
+            "Name": f"{stems_prefix(folded(collection))}{index_name_part(' '.join(accesses))}/{self._language}",
             "Maps": [f"from d in docs{csharp_access((collection,))} select new {{ {members} }}"],
             "Fields": {name: {"Indexing": "Search", "Analyzer": self._language} for name in values},
         }
@@ -115,17 +113,6 @@ def _fuse[T](*rankings: tuple[list[Row[T]], float]) -> list[tuple[Row[T], float]
             rows[row.stored.id] = row
             scores[row.stored.id] += weight / (_RANK_OFFSET + rank)
     return [(rows[id], scores[id]) for id in sorted(scores, key=scores.__getitem__, reverse=True)]
-
-
-def index_prefix(collection: str) -> str:
-    """Return how the names of a collection's indexes of stems begin."""
-    return f"Stems/{_name_part(folded(collection))}/"
-
-
-def _name_part(text: str) -> str:
-    """Return a readable part of an index's name, with a hash that tells apart what such a name cannot spell."""
-    words = "_".join(re.findall("[A-Za-z0-9]+", text))
-    return f"{words[:_NAME_LENGTH_MAX]}-{blake2b(text.encode(), digest_size=4).hexdigest()}"
 
 
 def _separate_words(text: str) -> str:

@@ -29,7 +29,7 @@ MISSING_SECRETS = "MissingSecrets"
 _STRINGS_SUFFIX = "ConnectionStrings"  # ends the name of each field of a record that has connection strings
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
-    *OWN_FIELDS,
+    *OWN_FIELDS, "CollectionOperations",  # A restore must not go on with a drop.
 )  # fmt: skip
 
 

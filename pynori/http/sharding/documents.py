@@ -13,6 +13,8 @@ from pynori.http.sharding import attachments, listings, loads, operations, revis
 from pynori.http.sharding.orchestrator import Orchestrator, Rule
 from pynori.http.sharding.rules import Rules, by_id, each, own, summed
 from pynori.http.sharding.writes import to_first_document
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts import collection_operations
 from pynori.server.server import Server
 from pynori.text.filters import lower
 
@@ -40,7 +42,17 @@ def collection_statistics(parts: Sequence[Any]) -> Any:
     return summed(parts)
 
 
+def _on_first_shard(orchestrator: Orchestrator) -> Reply:
+    """Forward a request to the shard that runs the renames and drops of the whole database."""
+    return orchestrator.forward(next(shard for shard in orchestrator.map.shards if shard.is_first))
+
+
+def _serve_contents(opened: OpenDatabase, *arguments: Any) -> Any:
+    return opened.collection_operations.contents.serve(*arguments)
+
+
 def register(server: Server) -> None:
+    server.sharding.calls.register(collection_operations.CALL, _serve_contents)
     operations.register(server)
     server.sharding.calls.register(listings.CALL, listings.serve)
     server.sharding.calls.register(listings.CONFLICTS_CALL, listings.check_conflicts)
@@ -55,6 +67,8 @@ RULES: Rules = {
     "POST /attachments": by_id("id"),
     "POST /attachments/bulk": own(attachments.get_many, "by id"),
     "GET /collections/docs": own(listings.collection, "each shard"),
+    "GET /collections/operations": own(_on_first_shard, "first shard"),
+    "POST /collections/operations": own(_on_first_shard, "first shard"),
     "GET /collections/preview": own(listings.preview, "each shard"),
     "GET /collections/stats": each(collection_statistics, counts_documents=True),
     "GET /collections/stats/detailed": each(collection_statistics, counts_documents=True),

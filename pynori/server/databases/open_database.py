@@ -29,6 +29,7 @@ from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
 from pynori.letters import to_lower
 from pynori.parts.assembly import Parts
+from pynori.parts.collections.part import CollectionOperations
 from pynori.parts.part import Part
 from pynori.parts.rules_file import RulesFile
 from pynori.queries.pipeline.cache import Pipelines
@@ -41,6 +42,7 @@ from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
+from pynori.server.parts.collection_operations import ClusterSite
 from pynori.server.parts.first_copy import FirstCopy
 from pynori.server.parts.holds import Holds
 from pynori.server.parts.indexes import DatabaseIndexes
@@ -53,6 +55,7 @@ from pynori.server.parts.strong.mode import Mode
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.parts.unique_rules import DatabaseUniqueRules
 from pynori.server.tasks.backups.part import DatabaseBackups
+from pynori.server.tasks.dependants import list_dependants
 from pynori.server.tasks.etl.part import DatabaseEtl
 from pynori.server.tasks.etl.pipeline import Site
 from pynori.server.tasks.replication_standby import ReplicationStandby
@@ -142,6 +145,9 @@ class OpenDatabase:
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, store, wait_for_members))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
+        dependants = partial(list_dependants, state, self.name, store)
+        cluster_site = ClusterSite(self.name, state, self.mode, self.shard, self.indexes, dependants)
+        self.collection_operations = parts.add(CollectionOperations(database, self.tasks, cluster_site))
 
     @property
     def is_strong(self) -> bool:

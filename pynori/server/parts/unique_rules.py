@@ -10,8 +10,9 @@ the other shards have committed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
+from typing import Any
 
 from pynori_core.documents import Batch, key_of, now_ticks
 from pynori_core.writer import CollectionFilter
@@ -46,13 +47,19 @@ def refuse_new_rules(record: Record, rules: Iterable[UniqueRule]) -> None:
         return
     known_names = {rule.name for rule in catalog_of(record).rules}
     for rule in rules:
-        if rule.name in known_names:
-            continue
-        refusal = f"the unique rule '{rule.name}' needs one order of writes, but database '{record['DatabaseName']}' is"
-        advice = _advice(record["DatabaseName"], is_wanted(record))
-        if is_wanted(record):
-            raise Unavailable(f"{refusal} still being converted to strong. {advice}")
-        raise InvalidArgument(f"{refusal} multi-master. {advice}")
+        if rule.name not in known_names:
+            require_one_order(record, f"the unique rule '{rule.name}'")
+
+
+def require_one_order(record: Mapping[str, Any], purpose: str) -> None:
+    """Raise InvalidArgument if a database is multi-master, or Unavailable while it is being converted."""
+    if is_shard(record) or not is_multi_master(record):
+        return
+    refusal = f"{purpose} needs one order of writes, but database '{record['DatabaseName']}' is"
+    advice = _advice(record["DatabaseName"], is_wanted(record))
+    if is_wanted(record):
+        raise Unavailable(f"{refusal} still being converted to strong. {advice}")
+    raise InvalidArgument(f"{refusal} multi-master. {advice}")
 
 
 def refuse_multi_master(record: Record, copy_count: int) -> None:

@@ -76,7 +76,11 @@ class ClusterHost(Host):
         if not runs_tasks(record):
             return False
         nodes_with_wrong_clock = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
-        members = self._state.records.topology(self._database.name).members
+        topology = self._state.records.topology(self._database.name)
+        members = topology.members
+        if task.preferred_node and members:
+            member = task.preferred_node if task.preferred_node in members else members[0]
+            return topology.task_runner(member, 0) == self._state.node_tag
         return next((tag for tag in members if tag not in nodes_with_wrong_clock), "") == self._state.node_tag
 
     def has_majority(self) -> bool:

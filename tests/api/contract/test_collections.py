@@ -7,10 +7,8 @@ from decimal import Decimal
 import pytest
 
 import pynori
-from pynori.api.querying.selection import Selection
-from pynori.errors import DocumentDoesNotExist, DuplicateValue, SchemaViolation, SeveralMatches
-from pynori.queries import by_query
-from tests.api.test_renaming import assert_batch_spares
+from pynori.errors import DocumentDoesNotExist, DuplicateValue, InvalidArgument, SchemaViolation, SeveralMatches
+from tests.api.test_renaming import assert_batch_spares, before_step
 
 
 @dataclass
@@ -52,10 +50,10 @@ def test_a_search_fuses_the_ranks_of_stems_and_vectors(db):
     assert scores(language="german", vector_weight=0, where=P.year < 2024) == [(far, 1 / 61)]
     assert scores(vector_weight=0) == [(far, 1 / 61)]
     assert notes.drop() == 3
-    assert all(name.startswith("Auto/") for name in db.indexes())
+    assert not db.indexes()
 
 
-def test_a_renamed_collection_keeps_everything_until_it_is_dropped(db):
+def test_a_renamed_collection_keeps_everything_and_its_rules_survive_a_drop(db):
     def double(part):
         part["sku"] *= 2
 
@@ -90,8 +88,11 @@ def test_a_renamed_collection_keeps_everything_until_it_is_dropped(db):
 
     assert [items.drop(), items.drop(), len(parts)] == [7, 0, 3]
     assert items.revisions(ids[0], skip=2) == history
-    items.put_many([{"sku": 2}, {"sku": 2}])
-    assert items.counters(items.put({}, id=ids[0])).all() == {}
+    with pytest.raises(DuplicateValue):
+        items.put_many([{"sku": 2}, {"sku": 2}])
+    with pytest.raises(SchemaViolation):
+        items.put({})
+    assert items.counters(items.put({"sku": 2}, id=ids[0])).all() == {}
 
 
 def test_a_batched_delete_follows_changes_but_not_a_move(db):
@@ -125,18 +126,17 @@ def test_a_spared_document_keeps_its_unique_value(db):
         batch.commit()
 
 
-def test_a_drop_neither_deletes_nor_counts_what_has_moved(db, monkeypatch):
-    ids = db.collection("Old").put_many({} for _ in range(4))
-    moved = db.collection("New").put({})
-    take = by_query.take
+def test_a_drop_spares_what_is_written_after_its_beginning(db, monkeypatch):
+    def write():
+        old.put({"n": 9}, id=ids[0])
+        old.put_many({"n": 9} for _ in range(3))
 
-    def take_outdated(*arguments):
-        return [moved if id == ids[0] else id for id in take(*arguments)]
-
-    monkeypatch.setattr(by_query, "take", take_outdated)
-    monkeypatch.setattr(Selection, "_edit", lambda *arguments: None)  # A large collection is deleted by query.
-    assert db.collection("Old").drop() == 3
-    assert db.get(moved) == {}
+    old = db.collection("Old")
+    ids = old.put_many({} for _ in range(4))
+    before_step(monkeypatch, 1, write)
+    assert old.drop() == 3
+    assert list(old) == [{"n": 9}] * 4
+    assert "@migrations" not in db.collections()
 
 
 @pytest.mark.parametrize("ruled", ["Old", "New"])
@@ -158,4 +158,20 @@ def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     new = db.collection("New", unique=["n"])
     with pytest.raises(DuplicateValue):
         old.rename("New")
-    assert (len(old), len(new)) == (1, 1)
+    assert (len(old), len(new)) == (2, 0)
+    assert list(db.catalog()) == ["New"]
+
+
+@pytest.mark.parametrize("connect", ["strong shards"], indirect=True)
+def test_shards_with_several_copies_rename_and_drop(db):
+    db.collection("Old").put_many({} for _ in range(8))
+    assert [db.collection("Old").rename("New"), db.collection("New").drop(), len(db.collection("New"))] == [8, 8, 0]
+
+
+@pytest.mark.parametrize("connect", ["multi-master"], indirect=True)
+def test_a_multi_master_database_drops_but_does_not_rename(db):
+    old = db.collection("Old")
+    old.put_many({} for _ in range(3))
+    with pytest.raises(InvalidArgument, match=r"multi-master.*strong"):
+        old.rename("New")
+    assert (old.drop(), len(old)) == (3, 0)

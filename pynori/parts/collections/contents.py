@@ -1,0 +1,195 @@
+"""Reads the documents that a rename or a drop is about.
+
+`Contents` answers for one instance. `Shard` asks it, whether it is this instance or that of another shard. Arguments
+and results are therefore values that MessagePack can encode.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing, suppress
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from pynori_core.documents import Batch, StoredDocument, now_ticks
+
+from pynori import limits
+from pynori.documents.collection_names import FORMER_COLLECTIONS
+from pynori.documents.database import Database
+from pynori.documents.revisions import members_of
+from pynori.documents.trial import try_batch
+from pynori.documents.unique_reports import first_duplicate
+from pynori.errors import ConcurrencyError, DuplicateValue, with_our_errors
+from pynori.parts.collections.site import ShardCall
+from pynori.text.filters import lower
+
+_OF_ONE_VERSION: Final = ("@id", "@change-vector", "@last-modified", "@write-id")
+_TRIALS_MAX: Final = 4  # of a page whose documents keep changing. The moves themselves are checked in any case.
+
+
+class Row(NamedTuple):
+    id: str
+    etag: int
+    change_vector: str
+    collection: str
+    json: bytes  # empty unless it was asked for
+
+    @classmethod
+    def of(cls, stored: StoredDocument, has_json: bool) -> Row:
+        return cls(stored.id, stored.etag, stored.change_vector, stored.collection, stored.json if has_json else b"")
+
+
+class Cursor(NamedTuple):
+    """A place in a collection. Etags differ between instances, so any other instance begins at the start."""
+
+    database_id: str = ""
+    etag: int = 0
+
+
+class Page(NamedTuple):
+    rows: list[Row]
+    end: Cursor
+    is_full: bool
+
+
+class Survey(NamedTuple):
+    database_id: str
+    last_etag: int
+    change_vector: str
+    collections: list[str]  # those with documents
+    conflicts: dict[str, str]  # for each collection with conflicts, the id of one
+
+
+def with_metadata(json: bytes, added: dict[str, Any]) -> bytes:
+    """Return the JSON with which a stored document is put again, with some more metadata."""
+    members = members_of(json)
+    metadata = members_of(members.get("@metadata", b"{}"))
+    kept = {name: value for name, value in metadata.items() if name not in _OF_ONE_VERSION}
+    return msgspec.json.encode({**members, "@metadata": kept | added})
+
+
+@with_our_errors
+def batch_of_moves(rows: Sequence[Row], new_name: str) -> Batch:
+    """Return the puts that move documents to another collection (`ext/pynori_core/writer/moves.pyx`)."""
+    batch = Batch()
+    for row in rows:
+        metadata = members_of(members_of(row.json)["@metadata"])
+        names = msgspec.json.decode(metadata.get(FORMER_COLLECTIONS, b"[]"))
+        earlier_names = [name for name in names if name != row.collection] if isinstance(names, list) else []
+        added = {"@collection": new_name, FORMER_COLLECTIONS: [*earlier_names, row.collection]}
+        batch.put(row.id, with_metadata(row.json, added), row.change_vector)
+    return batch
+
+
+class Contents:
+    """The documents of one instance. Belongs to its event loop."""
+
+    def __init__(self, database: Database, follow_record: Callable[[], Awaitable[None]]) -> None:
+        self._database = database
+        self._calls: dict[str, ShardCall] = {
+            "follow record": follow_record,
+            "survey": self._survey,
+            "by prefix": self._by_prefix,
+            "page": self._page,
+            "check rules": self._check_rules,
+            "try moves": self._try_moves,
+        }
+
+    def serve(self, name: str, *arguments: Any) -> Awaitable[Any]:
+        return self._calls[name](*arguments)
+
+    async def _survey(self) -> Survey:
+        database = self._database
+        with closing(database.snapshot()) as snapshot:
+            conflicts = with_our_errors(snapshot.conflicted_collections)()
+        return Survey(database.id, database.last_etag, database.change_vector, list(database.collections()), conflicts)
+
+    async def _by_prefix(self, prefix: str) -> list[Row]:
+        @with_our_errors
+        def read() -> list[Row]:
+            with closing(self._database.snapshot()) as snapshot, snapshot.by_prefix(prefix) as scan:
+                return [Row.of(stored, has_json=True) for stored in scan]
+
+        return await asyncio.to_thread(read)
+
+    async def _page(self, collection: str, cursor: Sequence[Any], count: int, has_json: bool) -> Page:
+        return await asyncio.to_thread(self._read_page, collection, Cursor(*cursor), count, has_json)
+
+    @with_our_errors
+    def _read_page(self, collection: str, cursor: Cursor, count: int, has_json: bool) -> Page:
+        database = self._database
+        etag = cursor.etag if cursor.database_id == database.id else 0
+        rows: list[Row] = []
+        size_bytes = 0
+        with closing(database.snapshot()) as snapshot, snapshot.of_collection_since(collection, etag) as scan:
+            for stored in scan:
+                rows.append(Row.of(stored, has_json))
+                etag = stored.etag
+                size_bytes += len(rows[-1].json)
+                if len(rows) == count or size_bytes >= limits.PUT_MANY_SIZE_BYTES:
+                    return Page(rows, Cursor(database.id, etag), is_full=True)
+        return Page(rows, Cursor(database.id, etag), is_full=False)
+
+    async def _check_rules(self, names: Sequence[str]) -> None:
+        """Raise DuplicateValue if the writer knows of two documents in one of these collections that break a rule."""
+        database = self._database
+        rules = [rule for rule in database.unique_rules if lower(rule.collection) in map(lower, names)]
+        if not rules:
+            return
+        await database.finish_writes()  # The writer first builds the rules that are new.
+        with closing(database.snapshot()) as snapshot:
+            for rule in rules:
+                ids = with_our_errors(first_duplicate)(snapshot, rule, now_ticks() if database.may_expire else 0)
+                if ids is not None:
+                    error = DuplicateValue(
+                        f"{', '.join(rule.fields)} must be unique under the new name, but the documents '{ids[0]}' "
+                        f"and '{ids[1]}' have the same value. Change or delete one of them.",
+                        ids[0],
+                        list(rule.fields),
+                    )
+                    error.rule = rule.name
+                    raise error
+
+    async def _try_moves(self, old_name: str, new_name: str, cursor: Sequence[Any], validates: bool) -> Cursor | None:
+        """Raise what the moves of a page would raise, and write nothing. Return where the next page begins."""
+        for _ in range(_TRIALS_MAX):
+            page = await self._page(old_name, cursor, limits.BY_QUERY_BATCH, has_json=True)
+            batch = await asyncio.to_thread(batch_of_moves, page.rows, new_name)
+            if validates:
+                await self._database.admission.validate(batch)
+            with suppress(ConcurrencyError):
+                await try_batch(self._database, batch)
+                break
+        return page.end if page.is_full else None
+
+
+class Shard:
+    """Asks for the `Contents` of one shard, or of an unsharded database."""
+
+    def __init__(self, call: ShardCall) -> None:
+        self._call = call
+
+    async def follow_record(self) -> None:
+        """Return when all later writes of the shard follow the latest record."""
+        await self._call("follow record")
+
+    async def survey(self) -> Survey:
+        return Survey(*await self._call("survey"))
+
+    async def by_prefix(self, prefix: str) -> list[Row]:
+        return list(map(Row._make, await self._call("by prefix", prefix)))
+
+    async def page(self, collection: str, cursor: Cursor, count: int, has_json: bool) -> Page:
+        """Return the next documents of a collection, in the order of their last change."""
+        rows, end, is_full = await self._call("page", collection, cursor, count, has_json)
+        return Page(list(map(Row._make, rows)), Cursor(*end), is_full)
+
+    async def check_rules(self, names: Sequence[str]) -> None:
+        await self._call("check rules", names)
+
+    async def try_moves(self, old_name: str, new_name: str, validates: bool) -> None:
+        """Raise the error of the first move that the writer would refuse."""
+        cursor: Sequence[Any] | None = Cursor()
+        while cursor is not None:
+            cursor = await self._call("try moves", old_name, new_name, cursor, validates)

@@ -1,0 +1,66 @@
+"""Refuses a rename or a drop that would silently break an index, a subscription or a task.
+
+None of them can follow a rename by itself, because its script or query names the collection. A drop leaves the name,
+so those that only read it go on, and see the deletions. One that writes the collection would never repair it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pynori.documents.collection_names import stems_prefix
+from pynori.documents.collection_operations import Order
+from pynori.errors import InvalidArgument
+from pynori.indexes.auto import AutoIndexDefinition
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.index import Index
+from pynori.rql.parser import parse
+from pynori.text.filters import lower
+
+
+class Dependant(NamedTuple):
+    """Something whose definition names collections."""
+
+    title: str
+    reads: Sequence[str] = ()
+    writes: Sequence[str] = ()
+
+
+def subscription_dependants(entries: Iterable[Mapping[str, Any]]) -> Iterator[Dependant]:
+    for entry in entries:
+        yield Dependant(f"the subscription '{entry['SubscriptionName']}'", [parse(entry["Query"]).source.name])
+
+
+def is_caused_by(index: Index, collection: str) -> bool:
+    """Return whether the queries or searches of a collection have created an index."""
+    if isinstance(index.definition, AutoIndexDefinition):
+        return lower(index.definition.collection) == lower(collection)
+    return index.definition.name.startswith(stems_prefix(lower(collection)))
+
+
+def refuse_dependants(order: Order, indexes: Iterable[Index], others: Iterable[Dependant]) -> None:
+    """Raise InvalidArgument, which lists all that stands in the way of an order."""
+    static_indexes = (index for index in indexes if not is_caused_by(index, order.collection))
+    reasons = []
+    for dependant in (*_index_dependants(static_indexes), *others):
+        written = set(map(lower, dependant.writes))
+        reasons += [f"{dependant.title} writes '{name}'" for name in order.names if lower(name) in written]
+        if order.new_name is not None and lower(order.collection) in map(lower, dependant.reads):
+            reasons.append(f"{dependant.title} reads '{order.collection}'")
+    if reasons:
+        listed = ", and ".join(dict.fromkeys(reasons))
+        raise InvalidArgument(f"{order.title} is refused, because {listed}. Change or delete each of them first.")
+
+
+def _index_dependants(indexes: Iterable[Index]) -> Iterator[Dependant]:
+    for index in indexes:
+        definition = index.definition
+        if not isinstance(definition, IndexDefinition):
+            continue
+        loaded = () if index.feeder is None else index.feeder.loaded_collections
+        reads = [name for name in (*(index.collections or ()), *loaded) if name]
+        writes = [] if definition.output_collection is None else [definition.output_collection]
+        if writes and definition.output_pattern is not None:
+            writes.append(definition.output_pattern_collection or f"{writes[0]}/References")
+        yield Dependant(f"the index '{definition.name}'", reads, writes)

@@ -1,0 +1,80 @@
+"""A *mark* is a document that counts what an operation has written, in the same transactions.
+
+That of a rename also tells a later call that the documents under the new name are those of the old one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+from pynori_core.documents import Batch
+
+from pynori.documents.collection_names import MIGRATIONS, forwarding_id, record_id
+from pynori.documents.collection_operations import Order
+from pynori.documents.database import Database
+from pynori.errors import with_our_errors
+from pynori.parts.collections.contents import Row, Shard
+from pynori.text.filters import lower
+
+_RENAMES: Final = "@renames"  # in the id of a mark, in place of a collection's name
+_DROPS: Final = "@drops"
+
+
+class _Body(msgspec.Struct, rename="pascal"):
+    names: list[str] = []  # in lower case
+    operation: str = ""
+    count: int = 0
+
+
+_body_of = msgspec.json.Decoder(_Body).decode
+
+
+class Mark(NamedTuple):
+    """The mark of an order, as it was read."""
+
+    order: Order
+    change_vector: str = ""  # "": it does not exist
+    is_own: bool = False  # This very operation has written it.
+    count: int = 0
+
+    @classmethod
+    async def read(cls, database: Database, order: Order) -> Mark:
+        stored = await database.fetch(_id_of(order))
+        if stored is None:
+            return cls(order)
+        body = _body_of(stored.json)
+        is_own = body.operation == order.id
+        return cls(order, stored.change_vector, is_own, body.count if is_own else 0)
+
+    @with_our_errors
+    def expect(self, batch: Batch) -> None:
+        batch.check(_id_of(self.order), self.change_vector)
+
+    @with_our_errors
+    def advance(self, batch: Batch, count: int) -> None:
+        """Have a batch add to the count, if the mark is unchanged. The first of a rename also leaves a forwarding."""
+        order = self.order
+        body = _Body(list(map(lower, order.names)), order.id, self.count + count)
+        batch.put(_id_of(order), _document(msgspec.to_builtins(body)), self.change_vector)
+        if order.new_name is not None and not self.is_own:
+            batch.put(forwarding_id(order.collection), _document({"To": order.new_name}))
+            batch.delete(forwarding_id(order.new_name))
+
+
+async def marks_naming(shards: Sequence[Shard], collection: str) -> list[Row]:
+    """Return the marks of the drops of a collection, and of the renames from and to its name."""
+    prefixes = (record_id(_RENAMES, ""), record_id(_DROPS, ""))
+    rows = [row for shard in shards for prefix in prefixes for row in await shard.by_prefix(prefix)]
+    return [row for row in rows if lower(collection) in _body_of(row.json).names]
+
+
+def _id_of(order: Order) -> str:
+    if order.new_name is None:
+        return record_id(_DROPS, order.id)
+    return record_id(_RENAMES, f"{order.collection}/@to/{order.new_name}/@mark")
+
+
+def _document(members: dict[str, object]) -> bytes:
+    return msgspec.json.encode(members | {"@metadata": {"@collection": MIGRATIONS}})
