@@ -70,10 +70,14 @@ def test_a_drop_counts_all_documents_when_the_holder_is_killed(tmp_path):
 
 @pytest.mark.parametrize(("node_count", "shard_count"), [(1, 0), (1, 2), (3, 0)])
 def test_the_count_is_right_when_the_server_or_the_leader_is_killed(tmp_path, node_count, shard_count):
+    def dead_nodes():
+        return [node for node in cluster.nodes if node.process.poll() is not None]
+
     def survive(call):
         trigger.touch()
         result = pool.submit(call)
-        victim = wait_until(lambda: next((node for node in cluster.nodes if node.process.poll() is not None), None))
+        wait_until(dead_nodes)
+        (victim,) = dead_nodes()
         victim.kill()
         if node_count > 1:
             result.result()
@@ -86,10 +90,7 @@ def test_the_count_is_right_when_the_server_or_the_leader_is_killed(tmp_path, no
         database = cluster.create(shard_count, node_count, Settings=STRONG)
         with pynori.open(f"{database.url}/{database.name}", timeout=120) as db:
             parts, items = fill(db), db.collection("Items")
-            if node_count == 1:
-                assert survive(lambda: parts.rename("Items")) == COUNT
-            else:
-                parts.rename("Items")
+            assert survive(lambda: parts.rename("Items")) == COUNT
             assert sizes(db) == (0, COUNT)
             assert survive(items.drop) == COUNT
             assert sizes(db) == (0, 0)
@@ -149,7 +150,7 @@ def test_a_drop_deletes_the_indexes_that_queries_have_created(memory):
 
 def test_static_indexes_and_subscriptions_refuse_a_rename(db):
     parts = fill(db)
-    db.put_index("Loading", "from o in docs.Orders select new { LoadDocument(o.part, \"Parts\").number }")
+    db.put_index("Loading", 'from o in docs.Orders select new { LoadDocument(o.part, "Parts").number }')
     db.put_index("Reading", "from p in docs.Parts select new { p.number }")
     db.subscribe("worker", "Parts")
     with pytest.raises(InvalidArgument, match=r"'Loading' reads.*'Reading' reads.*subscription 'worker' reads"):

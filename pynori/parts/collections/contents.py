@@ -101,6 +101,8 @@ class Contents:
 
     async def _survey(self) -> Survey:
         database = self._database
+        if database.neighbours is not None:  # A batch may be acknowledged before this shard has applied its part.
+            await database.neighbours.wait_for_parts(database.next_timestamp())
         with closing(database.snapshot()) as snapshot:
             conflicts = with_our_errors(snapshot.conflicted_collections)()
         return Survey(database.id, database.last_etag, database.change_vector, list(database.collections()), conflicts)

@@ -6,7 +6,7 @@ That of a rename also tells a later call that the documents under the new name a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 from pynori_core.documents import Batch
@@ -31,7 +31,7 @@ class _Body(msgspec.Struct, rename="pascal"):
 _body_of = msgspec.json.Decoder(_Body).decode
 
 
-class Mark(NamedTuple):
+class Mark(msgspec.Struct, frozen=True):
     """The mark of an order, as it was read."""
 
     order: Order

@@ -62,7 +62,7 @@ def copy_settings(record: Record, old_name: str, new_name: str) -> dict[str, Any
         old_entry = _entry(record, field, member, old_name)
         if old_entry is not None and _entry(record, field, member, new_name) is None:
             entries = {**_entries(record, field, member), new_name: old_entry}
-            changed[field] = {**changed.get(field, record[field]), member: entries}
+            changed[field] = {**(changed.get(field) or record[field]), member: entries}
     names = list(_entries(record, compression.FIELD, "Collections"))
     if lower(old_name) in map(lower, names) and lower(new_name) not in map(lower, names):
         configuration = {**record[compression.FIELD], "Collections": [*names, new_name]}
