@@ -16,6 +16,7 @@ from typing import IO, Any, TypeVar
 from pynori_core.base import EngineError
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
+from pynori.documents import collection_operations
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.time_rules import EXPIRATION
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
@@ -122,6 +123,7 @@ class OpenFolder:
             )
         configured = read_configuration(self._directory, self.database.options.key)
         subscriptions = configured.pop(RECORD_FIELD, ())
+        configured.pop(collection_operations.FIELD, None)
         wanted = configured.items() if "DatabaseRecord" in options.types else ()
         record = {field: value for field, value in wanted if value and options.has_record_part(option_of(field))}
         static, automatic = self._definitions.index_tables(self.database.name)
