@@ -66,6 +66,8 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     database.connected.closers.callback(folder.close)
     if options.join:
         database.connected.reopen = partial(rejoin, folder, options, None, database.id)
+    if not options.read_only and isinstance(database.backend, Held):
+        database.backend.finish_interrupted()
     return database
 
 
