@@ -27,7 +27,7 @@ from pynori.api.querying.fields import Condition, Field, Fields
 from pynori.api.querying.selection import Match
 from pynori.api.records import Written
 from pynori.api.results import Results
-from pynori.api.unique import Duplicates, Unique
+from pynori.api.unique import Duplicates, RuleFields, Unique
 from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 if TYPE_CHECKING:
@@ -179,7 +179,7 @@ class AsyncCollection[T]:
 
     @like(Collection.upsert)
     async def upsert(
-        self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
+        self, value: T | Mapping[str, Any], *, on: RuleFields, ttl: timedelta | float | None = None
     ) -> str:
         return await self._calls.write(self.sync.upsert, value, on=on, ttl=ttl)
 
@@ -233,7 +233,7 @@ class AsyncCollection[T]:
         return await self._calls.run(rename, "long write", in_thread=True)
 
     @like(Collection.duplicates)
-    async def duplicates(self, on: str | Sequence[str] | Unique | None = None) -> list[Duplicates]:
+    async def duplicates(self, on: RuleFields | Unique | None = None) -> list[Duplicates]:
         return await self._calls(partial(self.sync.duplicates, on))
 
     @like(Collection.attachments)

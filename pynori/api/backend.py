@@ -86,7 +86,7 @@ class Transaction:
 
     `checks` maps ids to the change vectors that those documents must have, or to "" if they must not exist. With
     `is_native`, the engine's batch is built as the commands are added, so an invalid command fails at once instead of
-    at the write. `guards` has the further conditions of a `Database.transaction`, or of a check of unique values.
+    at the write. `guards` has the further conditions of a `Database.transaction`.
     """
 
     __slots__ = ("_adding", "_native", "checks", "closed_message", "commands", "guards", "size_bytes")

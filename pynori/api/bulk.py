@@ -312,7 +312,7 @@ class BulkPut:
                 if chunk.values and chunk.error is None:
                     chunk.planned = planned = self._plan(chunk.values)
             if planned:
-                self._documents.database.stage(planned[0].transaction)
+                self._documents.database.backend.stage(planned[0].transaction)
         except PynoriError:  # It occurs again when that transaction has its turn.
             return
         except Exception as error:  # That of a signal handler would not.

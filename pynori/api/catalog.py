@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from msgspec.structs import replace
+
 from pynori import limits
 from pynori.api.backend import Backend
 from pynori.api.documents import Documents
+from pynori.api.former_names import FormerNames
 from pynori.api.models import DICTS
-from pynori.api.unique import duplicates_under
+from pynori.api.names import folded
+from pynori.api.unique import Duplicates, duplicates_under, refuse_other_readings
 from pynori.documents.catalog import (
     INDEX_PREFIX,
     CatalogChange,
@@ -60,25 +64,61 @@ def index_of(documents: Documents[Any], given: str | Field | Sequence[str | Fiel
     return index
 
 
-def declare(database: Connected, declaration: Declaration) -> None:
-    """Store a declaration unless the catalog has it. Raises DuplicateValue if stored documents break a new rule.
+def declare(database: Connected, declaration: Declaration | FormerNames) -> None:
+    """Store a declaration unless the catalog has it. Raises DuplicateValue if stored documents break a new rule."""
+    collection = declaration.collection
+    try:
+        entry = database.backend.catalog(collection).entry(collection)
+    except Forbidden:
+        if isinstance(declaration, FormerNames):  # Most collections have no rule, so such a program must still write.
+            return
+        raise
+    if isinstance(declaration, DeclaredIndex):
+        if not entry.has(declaration):  # If this fails, the index is built when a query recurs.
+            _try_change(database.backend, change_adding(declaration))
+        return
+    if isinstance(declaration, UniqueRule):
+        entry = _store_rule(database, declaration, entry)
+    _follow_renames(database, collection, entry)
+
+
+def _follow_renames(database: Connected, collection: str, entry: CatalogEntry) -> None:
+    """Give the rules of a collection the names that this program's classes write, and those of each other."""
+    for names in database.declarations.copy():
+        if isinstance(names, FormerNames) and folded(names.collection) == folded(collection):
+            for successor in [successor for rule in entry.rules for successor in names.successors_of(rule)]:
+                if not entry.has(successor):
+                    entry = _store_rule(database, successor, entry)
+    for rule in entry.rules:
+        if rule.with_later_names(entry.rules) != rule:
+            entry = _store_rule(database, rule, entry)
+
+
+def _store_rule(database: Connected, declared: UniqueRule, entry: CatalogEntry) -> CatalogEntry:
+    """Add or widen a rule, check it, and return the entry afterwards.
 
     A rule is put in force first, so that no duplicate can arise between its check and its first use.
     """
     backend = database.backend
+    collection = declared.collection
     is_own = False  # This call has added the rule, so it may take it back.
     for _ in range(limits.UPDATE_TRIES_MAX):  # Another program's failed check may remove the rule meanwhile.
-        entry = backend.catalog(declaration.collection).entry(declaration.collection)
-        if entry.has(declaration):
-            if (rule := _unchecked_form(entry, declaration)) is None or not _check(database, rule, is_own):
-                return
-        elif isinstance(declaration, DeclaredIndex):
-            _try_change(backend, change_adding(declaration))  # Otherwise the index is built when a query recurs.
-            return
-        else:
-            is_own = entry.stored_form(declaration) is None
-            backend.change_catalog(change_adding(declaration))
-    raise OperationFailed(f"'{declaration.name}' cannot be declared, because other programs keep changing it")
+        stored = entry.stored_form(declared)
+        rule = (declared if stored is None else stored.widened_by(declared)).with_later_names(entry.rules)
+        if rule.is_interpreted and not (stored is not None and stored.is_interpreted):
+            if (model := database.declaring_models.get(declared)) is None:  # It is left to a program with the class.
+                rule = replace(rule, is_interpreted=False)
+            else:
+                refuse_other_readings(Documents(database, collection, model), rule)
+        if rule != stored:
+            is_own = is_own or stored is None
+            if stored is not None:  # A rule never forgets, so what would fail its check must not reach it.
+                _refuse_widening(database, rule)
+            backend.change_catalog(change_adding(rule))
+        elif rule.name not in entry.unchecked or not _check(database, rule, is_own):
+            return entry
+        entry = backend.catalog(collection).entry(collection)
+    raise OperationFailed(f"'{declared.name}' cannot be declared, because other programs keep changing it")
 
 
 def _try_change(backend: Backend, change: CatalogChange) -> bool:
@@ -90,18 +130,22 @@ def _try_change(backend: Backend, change: CatalogChange) -> bool:
     return True
 
 
-def _unchecked_form(entry: CatalogEntry, declaration: Declaration) -> UniqueRule | None:
-    stored = entry.stored_form(declaration) if isinstance(declaration, UniqueRule) else None
-    return stored if stored is not None and stored.name in entry.unchecked else None
+def _refuse_widening(database: Connected, rule: UniqueRule) -> None:
+    if groups := duplicates_under(Documents(database, rule.collection, DICTS), [rule], are_stored=False):
+        raise _broken_by(rule, groups[0])
 
 
 def _check(database: Connected, rule: UniqueRule, is_own: bool) -> bool:
     """Check the documents from before a rule, and return whether this program could record that they have passed."""
-    if not (groups := duplicates_under(Documents(database, rule.collection, DICTS), [rule])):
+    if not (groups := duplicates_under(Documents(database, rule.collection, DICTS), [rule], are_stored=True)):
         return _try_change(database.backend, CatalogChange(rule.collection, passed=(rule.name,)))
     if is_own:
         database.backend.change_catalog(CatalogChange(rule.collection, failed=(rule.name,)))
-    first, second, *_ = groups[0].ids
+    raise _broken_by(rule, groups[0])
+
+
+def _broken_by(rule: UniqueRule, group: Duplicates) -> DuplicateValue:
+    first, second, *_ = group.ids
     error = DuplicateValue(
         f"{', '.join(rule.fields)} cannot be declared unique, because the documents '{first}' and '{second}' have the "
         "same value. List all such documents with Collection.duplicates(on=...), and change or delete the extra ones.",
@@ -109,7 +153,7 @@ def _check(database: Connected, rule: UniqueRule, is_own: bool) -> bool:
         list(rule.fields),
     )
     error.rule = rule.name
-    raise error
+    return error
 
 
 def remove_declaration(backend: Backend, name: str) -> bool:

@@ -24,6 +24,7 @@ from pynori.api.catalog import index_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import METADATA, Document, Members, decode, members_of
 from pynori.api.documents import Documents
+from pynori.api.former_names import FormerNames, has_former_names
 from pynori.api.increments import add_amounts, check_amounts, decode_exactly, has_long_number
 from pynori.api.keys import Key, is_same_id
 from pynori.api.mapping import shapes
@@ -34,8 +35,7 @@ from pynori.api.results import Results
 from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
-from pynori.api.unique import Duplicates, Unique, duplicates_under, reading_check, rule_of, rules_on
-from pynori.api.unique_renames import note_renames
+from pynori.api.unique import Duplicates, RuleFields, Unique, bare_rule_of, duplicates_under, rule_of, rules_on
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from pynori.api.schemas import SchemaReport
 
 _SAFE_ID_LENGTH = limits.ID_SIZE_BYTES_MAX // 4  # This many characters fit into an id, whatever their size in UTF-8.
-UniqueFields = Sequence[str | Sequence[str] | Unique] | Unique
+type UniqueFields = Sequence[RuleFields | Unique] | Unique
 type IndexedFields = Sequence[str | Field | Sequence[str | Field]]
 
 
@@ -396,9 +396,7 @@ class Collection[T]:
         raise AlreadyExists(f"document '{whole_id}' already exists")
 
     @ordered("_database")
-    def upsert(
-        self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
-    ) -> str:
+    def upsert(self, value: T | Mapping[str, Any], *, on: RuleFields, ttl: timedelta | float | None = None) -> str:
         """Replace the document that has the same value in a unique field, or create one. Return its id.
 
         Args:
@@ -408,7 +406,7 @@ class Collection[T]:
         """
         from pynori.api.upsert import Upsert, upsert_in_database
 
-        wanted = rule_of(self.documents, on)
+        wanted = bare_rule_of(self.documents, on)
         members = self._members(value, ttl)
         key = self.documents.given_key(value, None)
         prefix = self.documents.prefix
@@ -429,20 +427,21 @@ class Collection[T]:
             return upsert.run(lambda: self._put(value, members, prefix, None, None, new_id))
         return upsert.run(lambda: upsert.put_under(key, partial(self._put_by_key, value, members, key)))
 
-    def duplicates(self, on: str | Sequence[str] | Unique | None = None) -> list[Duplicates]:
+    def duplicates(self, on: RuleFields | Unique | None = None) -> list[Duplicates]:
         """Return the groups of documents that share a value which is unique, or is to become so.
 
         Args:
             on: What to look at, written like one entry of `unique=`. Default: the collection's unique rules, which
                 documents can break only if they are older than the rule, or have come by replication.
         """
-        if on is not None:
-            return duplicates_under(self.documents, [rule_of(self.documents, on)])
         entry = self._database.backend.catalog(self.name).entry(self.name)
-        pending = [rule for rule in self._declared_rules if rule in self._database.pending_declarations()]
-        return duplicates_under(
-            self.documents, [*entry.rules, *(rule for rule in pending if not entry.stored_form(rule))]
-        )
+        if on is not None:
+            rules = [rule_of(self.documents, on)]
+        else:  # A declaration that has failed takes the place of the stored rule that it would widen.
+            pending = [rule for rule in self._declared_rules if rule in self._database.pending_declarations()]
+            rules = [*pending, *(rule for rule in entry.rules if not any(map(rule.is_form_of, pending)))]
+        rules = [rule.with_later_names(entry.rules) for rule in rules]
+        return duplicates_under(self.documents, rules, are_stored=set(rules) <= set(entry.rules))
 
     @ordered("_database")
     def put_many(
@@ -532,7 +531,6 @@ class Collection[T]:
         if (
             not all(map(self.model.is_plain, fields))
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
-            or self._database.checks_field(self.name, {field.name for field in fields.values()})
         ):  # fmt: skip
             if kinds <= {int, float} and edits.knows_fields(self.model, amounts):
                 return self._increment_numbers(id, amounts)
@@ -636,8 +634,7 @@ class Collection[T]:
         is_named = bool(name)
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
-        with self._database.postpone_reviews():
-            return migrate_collection(self.documents, Migration(name, self, function), is_named)
+        return migrate_collection(self.documents, Migration(name, self, function), is_named)
 
     @ordered("_database")
     def drop(self) -> int:
@@ -814,14 +811,13 @@ def collection_of(
         listed = [indexes] if isinstance(indexes, str) else indexes
         database.note_declarations([index_of(made.documents, entry) for entry in listed])
     if unique:
-        entries = [unique] if isinstance(unique, str | Unique) else unique
+        entries = [unique] if isinstance(unique, str) or not isinstance(unique, Sequence) else unique
         rules = [rule_of(made.documents, entry) for entry in entries]
         made._declared_rules = rules
+        database.declaring_models.update({rule: made.model for rule in rules if rule.is_interpreted})
         database.note_declarations(rules)
-        for rule in rules:
-            if (check := reading_check(made.documents, rule)) is not None:
-                database.note_check(rule, check)
-    note_renames(made.documents)
+    if has_former_names(made.model) and (names := FormerNames(made.name, made.model)) not in database.declarations:
+        database.note_declarations([names])
     frameworks.refuse_to_encode(Collection)
     trace_if_wanted()
     return made

@@ -9,18 +9,19 @@ from __future__ import annotations
 import atexit
 import os
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from pynori.api.backend import Backend, BulkTransaction, Command, Load, Transaction
+from pynori.api.backend import Backend, Command, Load, Transaction
 from pynori.api.bindings import Bindings
 from pynori.api.document import is_due
 from pynori.api.expiries import Expiries, delete_expired, expire, is_expiration_enabled
+from pynori.api.former_names import FormerNames
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written, metadata_of, read_answer
@@ -30,7 +31,6 @@ from pynori.api.write_order import stop_if_cancelled
 from pynori.errors import (
     ConcurrencyError,
     DuplicateValue,
-    Forbidden,
     InvalidArgument,
     KeyCollision,
     OperationFailed,
@@ -42,10 +42,13 @@ from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
+    from pynori.api.models import Model
     from pynori.api.precedence import Precedence
     from pynori.api.query_guards import QueryGuards
     from pynori.documents.catalog import Declaration
     from pynori.documents.unique_rules import UniqueRule
+
+type Declared = Declaration | FormerNames
 
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
 EXPIRATION_CACHE_MS = 1_000  # for how long reads may still hide documents after expiration was disabled
@@ -111,20 +114,6 @@ class Running:
                 self.overwritten_id = id
 
 
-class WriteCheck(Protocol):
-    defaults: dict[str, Any]
-
-    def __call__(self, database: Connected, commands: Sequence[Command], guards: QueryGuards) -> None: ...
-    def concerns(self, command: Command) -> bool: ...
-    def covers(self, rule: UniqueRule) -> bool: ...
-    @property
-    def is_needed(self) -> bool: ...
-
-
-class RulesReview(Protocol):
-    def __call__(self, stored_rules: Sequence[UniqueRule], /) -> None: ...
-
-
 class Closable(Protocol):
     def close(self) -> None: ...
 
@@ -146,19 +135,18 @@ class Connected(Locked):
     """
 
     def __init__(
-        self, backend: Backend, options: Options, store_declaration: Callable[[Connected, Declaration], None]
+        self, backend: Backend, options: Options, store_declaration: Callable[[Connected, Declared], None]
     ) -> None:
-        super().__init__()  # The lock guards the changes of the attributes from `declarations` to `_checks`.
+        super().__init__()  # The lock guards the changes of the attributes from `declarations` to `_broken_rules`.
         self.options = options
         self._store_declaration = store_declaration
         # What this program has declared, and whether each declaration is stored yet.
-        self.declarations: dict[Declaration, bool] = {}
-        self._reviews: dict[tuple[str, RulesReview], bool] = {}  # With its folded collection: whether it has run.
-        self._has_declared = True  # Neither a declaration nor a review is pending.
-        self._failed_rules: frozenset[Declaration] = frozenset()  # Only their own collections try them again.
+        self.declarations: dict[Declared, bool] = {}
+        self.declaring_models: dict[Declared, Model[Any]] = {}  # of the rules that are interpreted
+        self._has_declared = True  # No declaration is pending.
+        self._failed_rules: frozenset[Declared] = frozenset()  # Only their own collections try them again.
         # Why stored documents break a pending rule. Its check is too costly to repeat at every write.
-        self._broken_rules: dict[Declaration, str] = {}
-        self._checks: dict[UniqueRule, WriteCheck] = {}  # replaced, never changed
+        self._broken_rules: dict[Declared, str] = {}
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
@@ -209,7 +197,7 @@ class Connected(Locked):
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        pending = self.pending_declarations()
+        pending = [declared for declared in self.pending_declarations() if not isinstance(declared, FormerNames)]
         return reconnect, (self.backend.current_location(), self.options, pending, self.backend.identity())
 
     def running_transaction(self) -> Running | None:
@@ -269,8 +257,7 @@ class Connected(Locked):
         return other is self or is_shared
 
     def write(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction, after storing any pending declarations of unique fields and running this program's
-        checks.
+        """Write a transaction, after storing any pending declarations of unique fields.
 
         If it fails because an expired document has the id of a new one, delete that document and try once more.
         """
@@ -278,17 +265,6 @@ class Connected(Locked):
         self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
             self.declare_for(transaction.commands)
-        if self._checks:
-            return self._write_checked(transaction)
-        return self._write(transaction)
-
-    def _write_checked(self, transaction: Transaction) -> Sequence[Written]:
-        from pynori.api.checked_writes import write_checked
-
-        is_nested = bool(running_transactions.get())
-        return write_checked(self.backend, self.options, transaction, self.check_defaults, self._write, is_nested)
-
-    def _write(self, transaction: Transaction) -> Sequence[Written]:
         try:
             return self.backend.write(transaction)
         except (ConcurrencyError, KeyCollision) as error:
@@ -296,19 +272,12 @@ class Connected(Locked):
                 raise
         return self.backend.write(Transaction(transaction.commands, transaction.checks, guards=transaction.guards))
 
-    def stage(self, transaction: BulkTransaction) -> None:
-        """Call `Backend.stage`, unless this program's checks may yet add guards to the transaction."""
-        if not self._checks:
-            self.backend.stage(transaction)
-
     def put(self, command: Command) -> Written:
         stop_if_cancelled(begins_write=True)
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
         if not self._has_declared:
             self.declare_for([command])
-        if self._checks and self.needs_check(command):
-            return self._write_checked(Transaction([command]))[0]
         try:
             return self.backend.put(command)
         except (ConcurrencyError, KeyCollision) as error:
@@ -363,58 +332,13 @@ class Connected(Locked):
             self._look_up_expiration()  # It may have been disabled, and reads then show these documents too.
         return set(ids).difference(kept_ids)
 
-    def check_defaults(self, transaction: Transaction, guards: QueryGuards) -> None:
-        """Run the checks that `note_check` has added. Raises DuplicateValue."""
-        for rule, check in self._checks.items():
-            try:
-                check(self, transaction.commands, guards)
-            except DuplicateValue:
-                # Otherwise the declaration has been deleted, and duplicates are allowed.
-                if any(stored.paths == rule.paths for stored in self.unique_rules(rule.collection)):
-                    self.backend.require_versions(transaction)
-                    raise
-            if not check.is_needed:
-                with self._lock:
-                    self._checks = {declared: other for declared, other in self._checks.items() if other is not check}
-
-    def needs_check(self, command: Command) -> bool:
-        """Return whether a check that `note_check` has added could refuse a put."""
-        return any(check.concerns(command) for check in self._checks.values())
-
-    def checks_field(self, collection: str, names: set[str]) -> bool:
-        """Return whether a check that `note_check` has added concerns one of these fields. "" is any collection."""
-        if not self._checks:
-            return False
-        rules = (rule for rule in self._checks if folded(collection) in ("", folded(rule.collection)))
-        return any(path[0] in names for rule in rules for path in rule.paths)
-
-    def defaults_under(self, rule: UniqueRule) -> dict[str, Any]:
-        """Return the values that this program's class gives to those fields of a rule that a document lacks."""
-        return next((check.defaults for declared, check in self._checks.items() if declared.name == rule.name), {})
-
-    def note_check(self, declaration: UniqueRule, check: WriteCheck) -> None:
-        """Add a check of a unique field that only this program can make.
-
-        The check of a class from before a rename gives way, since it would take each renamed value for the default.
-        """
-        with self._lock:
-            checks = self._checks | {declaration: check}
-            self._checks = {
-                rule: older
-                for rule, older in checks.items()
-                if not any(newer.covers(rule) and not older.covers(renamed) for renamed, newer in checks.items())
-            }
-
-    def note_declarations(self, declarations: Iterable[Declaration]) -> None:
+    def note_declarations(self, declarations: Iterable[Declared]) -> None:
         """Remember some declarations, which `declare` stores at the latest before the next write.
 
         A repeated one counts too. Only the database knows its catalog, since an administrator may have changed it.
         """
         with self._lock:
             for declaration in declarations:
-                if declaration not in self.declarations:
-                    collection = folded(declaration.collection)
-                    self._reviews.update({key: False for key in self._reviews if key[0] == collection})
                 self.declarations[declaration] = False
                 self._broken_rules.pop(declaration, None)
             self._update_has_declared()
@@ -425,38 +349,17 @@ class Connected(Locked):
             for declaration in declarations:
                 if not self.declarations.get(declaration, True):
                     del self.declarations[declaration]
-                    self._checks = {rule: check for rule, check in self._checks.items() if rule != declaration}
             self._update_has_declared()
 
-    def pending_declarations(self) -> list[Declaration]:
+    def pending_declarations(self) -> list[Declared]:
         return [declaration for declaration, is_stored in self.declarations.copy().items() if not is_stored]
 
-    def note_review(self, collection: str, review: RulesReview) -> None:
-        """Have `declare` pass the stored rules of a collection to a function once, and again after a new rule."""
-        if (key := (folded(collection), review)) not in self._reviews:
-            with self._lock:
-                self._reviews.setdefault(key, False)
-                self._update_has_declared()
-
-    @contextmanager
-    def postpone_reviews(self) -> Iterator[None]:
-        """Leave the pending reviews to the first write after a migration, which may declare what they would miss."""
-        with self._lock:
-            pending = [key for key, has_run in self._reviews.items() if not has_run]
-            self._reviews.update(dict.fromkeys(pending, True))
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._reviews.update(dict.fromkeys(pending, False))
-                self._update_has_declared()
-
     def _update_has_declared(self) -> None:
-        self._has_declared = all(self.declarations.values()) and all(self._reviews.values())
+        self._has_declared = all(self.declarations.values())
 
     @property
     def has_declared(self) -> bool:
-        """Whether all declarations are stored, and all reviews have run."""
+        """Whether all declarations are stored."""
         return self._has_declared
 
     def declare(self, *collections: str, is_opening: bool = False) -> None:
@@ -488,24 +391,8 @@ class Connected(Locked):
             with self._lock:
                 self.declarations[rule] = True
                 self._failed_rules -= {rule}
-        self._run_reviews()
         with self._lock:
             self._update_has_declared()
-
-    def _run_reviews(self) -> None:
-        """Run the pending reviews. They only warn, so no write fails because the rules cannot be read."""
-        if not (pending := [key for key, has_run in self._reviews.copy().items() if not has_run]):
-            return
-        try:
-            stored_rules = self.backend.unique_rules()
-        except Forbidden:
-            stored_rules = []
-        except PynoriError:
-            return  # The next write tries again.
-        for collection, review in pending:
-            with self._lock:
-                self._reviews[collection, review] = True
-            review([rule for rule in stored_rules if folded(rule.collection) == collection])
 
     def declare_for(self, commands: Iterable[Command]) -> None:
         """Call `declare` with the collections into which some commands put documents."""

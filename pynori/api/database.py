@@ -33,6 +33,7 @@ from pynori.api.snapshot import Scan, Snapshot
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
+from pynori.documents.unique_rules import UnfitRule
 from pynori.errors import CollectionMismatch, DuplicateValue, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
@@ -146,13 +147,14 @@ class Database(Closing):
 
         Raises:
             DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
+            InvalidArgument: The class reads a unique field in another way than its rule can.
         """
         made = collection_of(self.connected, kind, name, unique, indexes)
         self.connected.bindings.note(made.model.collection, made.name)
         if unique or indexes:
             try:
                 self.connected.declare(made.name, is_opening=True)
-            except DuplicateValue:
+            except DuplicateValue, UnfitRule:
                 self.connected.forget_declarations(made._declared_rules)
                 raise
             except PynoriError:

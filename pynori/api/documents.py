@@ -177,17 +177,13 @@ class Documents[T]:
     def is_in_collection(self, stored: Stored) -> bool:
         return stored.collection == self.name or not self.name or folded(stored.collection) == folded(self.name)
 
-    def settle_expiry(
-        self, versions: Iterable[Stored], is_for_write: bool, before_deletion: Callable[[], None] | None = None
-    ) -> set[str]:
+    def settle_expiry(self, versions: Iterable[Stored], is_for_write: bool) -> set[str]:
         """Return the ids of those documents that count as gone.
 
         For a write, the database deletes them now. For a transaction, it does before the commit (`expiries.py`).
         """
         ids = [stored.id for stored in versions if self.has_expired(stored)]
         if ids and is_for_write and self.expiries is None and not self.database.is_in_transaction():
-            if before_deletion is not None:
-                before_deletion()
             return self.database.confirm_expired(ids)
         return set(ids)
 

@@ -42,8 +42,6 @@ def are_possible(database: Connected) -> bool:
 
 def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:
     """Run an edit. `candidates` are fields of `Edit`."""
-    if database.checks_field(collection, set(plan.set)):
-        return None
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)

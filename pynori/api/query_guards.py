@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -38,9 +38,8 @@ def guard_of(query: Query, response: Response, stamp: str) -> QueryGuard:
 class QueryGuards(Locked):
     """The queries of one attempt. Tasks of its function may use it from several threads."""
 
-    def __init__(self, backend: Backend, options: Options, before_deletion: Callable[[], None] | None = None) -> None:
+    def __init__(self, backend: Backend, options: Options) -> None:
         super().__init__()
-        self.before_deletion = before_deletion  # is called before a query has its expired matches deleted
         self._backend = backend
         # A stale result is true of no moment, so the queries of a transaction always wait for their indexes.
         self.options = msgspec.structs.replace(options, allow_stale=False) if options.allow_stale else options

@@ -29,7 +29,7 @@ from pynori.api import schemas
 from pynori.api.backend import Command, Operations, Transaction
 from pynori.api.catalog import declare
 from pynori.api.connected import Connected
-from pynori.api.document import METADATA, Document, body_of, members_of, own_metadata, stored_members
+from pynori.api.document import METADATA, Document, body_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.former_names import forward
@@ -44,10 +44,9 @@ from pynori.api.querying.rql import ALWAYS
 from pynori.api.querying.selection import Selection
 from pynori.api.querying.writing import pause
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.api.unique_values import quick_value_of
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.numbers import id_prefix
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import UniqueRule, value_under
 from pynori.errors import (
     AlreadyExists,
     ConcurrencyError,
@@ -181,7 +180,7 @@ def _refuse_shared_values(database: Connected, old_name: str, new_name: str) -> 
 def _unique_values(database: Connected, name: str, rule: UniqueRule) -> Iterator[tuple[Hashable, str]]:
     """Yield each value that a collection has under a rule, with the id of its document."""
     for row in _everything_in(database, name).stream():
-        if (value := quick_value_of(rule, members_of(row.stored.json))) is not None:
+        if (value := value_under(rule, row.stored.json)) is not None:
             yield value, row.stored.id
 
 

@@ -5,29 +5,27 @@ The database enforces the rules (`documents/unique_rules.py`).
 
 from __future__ import annotations
 
-from collections.abc import Generator, Hashable, Iterable, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing
-from datetime import datetime
+from functools import reduce
 from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from pynori.api.backend import Load
-from pynori.api.document import Members, members_of
-from pynori.api.mapping import dumpers, shapes
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
-from pynori.api.unique_values import quick_value_of
-from pynori.api.values import to_json
-from pynori.documents.unique_rules import Path, UniqueRule
+from pynori.documents.unique_rules import FieldReading, Path, UnfitRule, UniqueRule, value_under
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 if TYPE_CHECKING:
-    from pynori.api.connected import WriteCheck
     from pynori.api.documents import Documents
+    from pynori.api.querying.fields import Field
+    from pynori.api.querying.paths import FieldPath
     from pynori.api.records import Stored
 
+type RuleFields = str | Field | Sequence[str | Field]
 _LOAD_IDS_MAX = 256  # of suspected duplicates in one request
 
 
@@ -35,11 +33,12 @@ class Unique:
     """A rule with options, for `unique=` of `Database.collection`: `Unique("shop", "email", ignore_case=True)`.
 
     Args:
-        fields: The fields that are unique together. A nested one has a dotted name, such as `"login.email"`.
+        fields: The fields that are unique together. A nested one has a dotted name, such as `"login.email"`. A field
+            object names any key, as in `orders.fields["No. 1"]`.
         ignore_case: Compare strings case-insensitively.
     """
 
-    def __init__(self, *fields: str, ignore_case: bool = False) -> None:
+    def __init__(self, *fields: str | Field, ignore_case: bool = False) -> None:
         self._fields = fields
         self._ignore_case = bool(ignore_case)
 
@@ -59,34 +58,61 @@ class Duplicates(NamedTuple):
     ids: list[str]
 
 
-def rule_of(documents: Documents[Any], given: str | Sequence[str] | Unique) -> UniqueRule:
-    """Return the rule for one entry of `unique=`. Raises InvalidArgument."""
+def rule_of(documents: Documents[Any], given: RuleFields | Unique) -> UniqueRule:
+    """Return the rule for one entry of `unique=`, with all that the class knows. Raises InvalidArgument."""
+    fields = {_names_of(documents, field): field for field in _listed(given)}
+    rule = bare_rule_of(documents, given)
+    if not documents.model.shapes:  # A dict may have the dots in a key, as from a flattened table.
+        is_dotted = {path: isinstance(field, str) and len(path) > 1 for path, field in fields.items()}
+        return rule.with_readings(
+            {path: FieldReading(other_paths=((".".join(path),),) if is_dotted[path] else ()) for path in fields}
+        )
+    from pynori.api.unique_classes import describe_field  # slow to import
+
+    described = {path: describe_field(documents.root, _path_of(documents, field)) for path, field in fields.items()}
+    return replace(
+        rule.with_readings({path: field.reading for path, field in described.items()}),
+        time_paths=frozenset(path for path, field in described.items() if field.may_be_time),
+        is_interpreted=any(field.is_interpreted for field in described.values()),
+    )
+
+
+def bare_rule_of(documents: Documents[Any], given: RuleFields | Unique) -> UniqueRule:
+    """Return only as much of a rule as identifies it. Raises InvalidArgument."""
+    paths = tuple(sorted(_names_of(documents, field) for field in _listed(given)))
+    return UniqueRule(documents.name, paths, isinstance(given, Unique) and given._ignore_case)
+
+
+def _listed(given: RuleFields | Unique) -> Sequence[str | Field]:
     fields = given._fields if isinstance(given, Unique) else given
-    names = [fields] if isinstance(fields, str) else list(fields) if isinstance(fields, Sequence) else []
-    if not names or not all(isinstance(name, str) and all(name.split(".")) for name in names):
+    listed = [fields] if isinstance(fields, str) or not isinstance(fields, Sequence) else fields
+    if not listed or not all(all(field.split(".")) if isinstance(field, str) else _is_field(field) for field in listed):
         raise InvalidArgument(f"expected the name of a field, or a tuple of such names, got {given!r:.60}")
-    declared = [_stored_field(documents, name) for name in names]
-    time_paths = frozenset(path for path, kind in declared if documents.model.shapes and _may_be_time(kind))
-    paths = tuple(sorted(path for path, _ in declared))
-    return UniqueRule(documents.name, paths, isinstance(given, Unique) and given._ignore_case, time_paths)
+    return listed
 
 
-def _stored_field(documents: Documents[Any], name: str) -> tuple[Path, Any]:
-    """Return the path that a dotted attribute name has in documents, and its type."""
-    if "." not in name:
-        field = documents.model.field(name)
-        return (field.name,), field.kind
-    path = documents.root
-    for part in name.split("."):
-        path = path.child(part)
+def _is_field(given: object) -> bool:
+    from pynori.api.querying.fields import Field
+
+    return isinstance(given, Field)
+
+
+def _names_of(documents: Documents[Any], field: str | Field) -> Path:
+    """Return the path that a field, or its dotted attribute name, has in documents."""
+    if isinstance(field, str) and "." not in field:
+        return (documents.model.field(field).name,)
+    return tuple(step.name for step in _path_of(documents, field).steps)
+
+
+def _path_of(documents: Documents[Any], field: str | Field) -> FieldPath:
+    from pynori.api.querying.fields import path_of
+    from pynori.api.querying.paths import FieldPath
+
+    root = documents.root
+    path = reduce(FieldPath.child, field.split("."), root) if isinstance(field, str) else path_of(field, root)
     if path.is_fanned_out:
-        raise InvalidArgument(f"a unique field must not lead through a list, got '{name}'")
-    return tuple(step.name for step in path.steps), path.kind
-
-
-def _may_be_time(kind: Any) -> bool:
-    options = map(shapes.origin_of, shapes.options_of(shapes.bare(kind)))
-    return any(option is Any or shapes.is_a(shapes.stands_for(option), datetime) for option in options)
+        raise InvalidArgument(f"a unique field must not lead through a list, got '{path.title}'")
+    return path
 
 
 def rules_on(wanted: UniqueRule, rules: Iterable[UniqueRule]) -> list[UniqueRule]:
@@ -95,77 +121,52 @@ def rules_on(wanted: UniqueRule, rules: Iterable[UniqueRule]) -> list[UniqueRule
     return [rule for rule in rules if rule.paths == wanted.paths and folded(rule.collection) == collection]
 
 
-def reading_check(documents: Documents[Any], rule: UniqueRule) -> WriteCheck | None:
-    """Return the check that a rule needs because the class may read another value than is stored, or None."""
-    names = {path[0] for path in rule.paths}
-    family = (shape for base in documents.model.shapes for shape in base.family())
-    fields = (field for shape in family for field in shape.fields if field.name in names)
-    if all(field.kind is str and field.default is None and not field.other_names for field in fields):
-        return None
-    from pynori.api.unique_readings import check_for  # slow to import
-
-    return check_for(documents, rule)
-
-
-def duplicates_under(documents: Documents[Any], rules: list[UniqueRule]) -> list[Duplicates]:
-    """Return the groups of documents that break some rules, which need not be declared."""
-    database = documents.database
+def duplicates_under(documents: Documents[Any], rules: list[UniqueRule], *, are_stored: bool) -> list[Duplicates]:
+    """Return the groups of documents that break some rules. Only those that `are_stored` have an index."""
     if not rules:
         return []
-    first_ids: list[dict[Hashable, str]] = [{} for _ in rules]  # by value
-    groups: dict[tuple[int, Hashable], list[str]] = {}  # by the position of the rule, and the value
-    defaults = [members_of(to_json(database.defaults_under(rule))) for rule in rules]
-    database.guard_scan(documents.name)
-    needs_class = [reading_check(documents, rule) is not None for rule in rules]
-    with closing(_read_suspects(documents, rules, any(needs_class))) as suspects:
+    first_ids: list[dict[bytes, str]] = [{} for _ in rules]  # by value
+    groups: dict[tuple[int, bytes], list[str]] = {}  # by the position of the rule, and the value
+    documents.database.guard_scan(documents.name)
+    needs_class = bool(documents.model.shapes) and any(rule.is_interpreted for rule in rules)
+    with closing(_read_suspects(documents, rules if are_stored else [], needs_class)) as suspects:
         for stored in suspects:
-            if database.has_expired(stored):
+            if documents.database.has_expired(stored):
                 continue
             id = stored.id
-            as_stored = members_of(stored.json)
-            as_read = _as_read(documents, stored) if any(needs_class) else as_stored
+            json = _as_read(documents, stored) if needs_class else stored.json
             for position, rule in enumerate(rules):
-                members = as_read if needs_class[position] else as_stored
-                value = quick_value_of(rule, _with_defaults(documents, stored, members, defaults[position]))
+                value = value_under(rule, json if rule.is_interpreted else stored.json)
                 if value is not None and (first_id := first_ids[position].setdefault(value, id)) != id:
                     groups.setdefault((position, value), [first_id]).append(id)
     return sorted(Duplicates(rules[position].name, sorted(ids)) for (position, _), ids in groups.items())
 
 
-def _as_read(documents: Documents[Any], stored: Stored) -> Members:
-    model = documents.model
+def refuse_other_readings(documents: Documents[Any], rule: UniqueRule) -> None:
+    """Raise UnfitRule if the class gives a stored document another value than it has under a rule."""
+    with closing(_read_suspects(documents, [], needs_class=True)) as all_stored:
+        for stored in all_stored:
+            is_same = value_under(rule, _as_read(documents, stored)) == value_under(rule, stored.json)
+            if not is_same and not documents.database.has_expired(stored):
+                raise UnfitRule(
+                    f"{', '.join(rule.fields)} cannot be declared unique, because the class computes another value "
+                    f"than document '{stored.id}' stores. Open the collection without unique=, and put each such "
+                    "object again, which stores its value."
+                )
+
+
+def _as_read(documents: Documents[Any], stored: Stored) -> bytes:
     try:
-        return members_of(model.shown(stored, model.read(stored)))
+        return documents.model.shown(stored, documents.model.read(stored))
     except DocumentDoesNotFit:
-        return model.current(members_of(stored.json))
+        return stored.json
 
 
-def _with_defaults(documents: Documents[Any], stored: Stored, members: Members, defaults: Members) -> Members:
-    """Add the missing defaults to the properties of a document, in the form in which its class would store them."""
-    if defaults.keys() <= members.keys():
-        return members
-    try:
-        record = documents.model.read(stored)
-    except DocumentDoesNotFit:
-        return members if documents.model.is_foreign(stored) else defaults | members
-    if (shape := shapes.shape_of(type(record))) is None:  # A TypedDict has no defaults.
-        return members
-    written = documents.model.dump(record)
-    completed = dict(members)
-    for name in (defaults.keys() - members.keys()) & shape.by_name.keys():
-        field = shape.by_name[name]
-        if name in written:
-            completed[name] = written[name]
-        elif (value := shape.value_of(record, field)) is not msgspec.UNSET:
-            completed[name] = msgspec.Raw(dumpers.field_text(shape, field, value))
-    return completed
-
-
-def _read_suspects(documents: Documents[Any], rules: list[UniqueRule], needs_class: bool) -> Generator[Stored]:
+def _read_suspects(documents: Documents[Any], stored_rules: list[UniqueRule], needs_class: bool) -> Generator[Stored]:
     """Yield each document that may be a duplicate once. Unless the writer knows them, that is the whole collection."""
     backend = documents.database.backend
-    ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in rules]
-    if needs_class or None in ids_by_rule or any(map(documents.database.defaults_under, rules)):
+    ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in stored_rules]
+    if needs_class or not stored_rules or None in ids_by_rule:
         with backend.scan(None, documents.name, "", 0, None, False) as scan:
             yield from scan.of(lambda stored: stored)
         return

@@ -13,7 +13,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import MAXYEAR, MINYEAR
 from functools import partial
+from itertools import product
 from typing import Any, Final
+from uuid import UUID
 
 import msgspec
 
@@ -22,25 +24,22 @@ from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.keys import Key, bare_id_of, is_same_id
 from pynori.api.names import folded, is_possible_id
-from pynori.api.query_guards import QueryGuards
 from pynori.api.querying.conditions import AllOf
 from pynori.api.querying.edit_plans import ticks_of
 from pynori.api.querying.finding import find_clause
 from pynori.api.querying.lookups import Lookup
 from pynori.api.querying.matching import Matching
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.api.unique_values import are_alike, texts_of, value_of
-from pynori.api.values import moment_of
+from pynori.api.values import moment_of, to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Tree
-from pynori.documents.finds import ALL_MATCHES, TESTS_MAX, ColumnReading, FindPlan, ListRule, with_page
-from pynori.documents.unique_rules import Path, UniqueRule, UpsertRequest
+from pynori.documents.finds import ALL_MATCHES, BRANCHES_MAX, TESTS_MAX, ColumnReading, FindPlan, ListRule, with_page
+from pynori.documents.unique_rules import FieldReading, FieldType, Path, UniqueRule, UpsertRequest, value_under
 from pynori.errors import (
     AlreadyExists,
     CollectionMismatch,
     ConcurrencyError,
     DocumentConflict,
-    DocumentDoesNotFit,
     DuplicateValue,
     KeyCollision,
 )
@@ -68,9 +67,8 @@ def upsert_in_database(
     request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(body), id, free_id, id_field, kept_field)
     upserted = None
     try:
-        if not database.needs_check(Command(id, body)):
-            stop_if_cancelled(begins_write=True)
-            upserted = database.backend.upsert(request)
+        stop_if_cancelled(begins_write=True)
+        upserted = database.backend.upsert(request)
     finally:
         if upserted is None and key is None:  # The value must not keep an id under which it may not be stored.
             model.forget_id(value)
@@ -92,6 +90,7 @@ class Upsert:
         self._fields = rule.fields
         self._value = value
         self._members = members
+        self._unique_value = value_under(rule, to_json(members))
         self._unconfirmed: dict[str, str] = {}  # the id and change vector of an owner that may not have the value
         self._has_lost_race = False
         self._lacks_number = documents.model.numbers_ids and documents.own_key(value) is None
@@ -121,14 +120,9 @@ class Upsert:
         # The put itself refuses a document of another collection.
         if not documents.is_in_collection(stored) or self._has_value(stored):
             return self._replace(id, {id: stored.change_vector}, {})
-        # This names an owner that has the value by default, which a find of the stored values would miss.
-        command = Command(id, documents.body_for(self._value, dict(self._members), id))
-        self._database.check_defaults(
-            Transaction([command]), QueryGuards(self._database.backend, self._database.options)
-        )
         if (owner := self._find_owner()) is not None:
             return self._replace(owner.id, {owner.id: owner.change_vector}, members_of(owner.json))
-        if value_of(self._rule, members_of(stored.json)) is not None:
+        if value_under(self._rule, stored.json) is not None:
             message = (
                 f"upsert() replaces document '{stored.id}', which has the object's id and another value of "
                 f"{', '.join(self._fields)}. Clear the id to create a document, or use put() to replace this one."
@@ -137,18 +131,8 @@ class Upsert:
         return self._replace(id, {id: stored.change_vector}, {})
 
     def _has_value(self, stored: Stored) -> bool:
-        """Return whether a document has the object's value, or the same None, as it is stored or as it is read."""
-        theirs = members_of(stored.json)
-        if are_alike(self._rule, theirs, self._members):
-            return True
-        model = self._documents.model
-        if model.shapes:
-            with suppress(DocumentDoesNotFit):
-                theirs = model.dump(model.read(stored))
-        defaults = self._database.defaults_under(self._rule)
-        theirs = defaults | theirs
-        ours = defaults | self._members
-        return are_alike(self._rule, theirs, ours) or texts_of(self._rule, theirs) == texts_of(self._rule, ours)
+        """Return whether a document has the object's value. Missing values are never the same."""
+        return self._unique_value is not None and value_under(self._rule, stored.json) == self._unique_value
 
     def _attempt(self, put_alone: Callable[[], str]) -> str:
         """Try the upsert once, and return the id. Raises ConcurrencyError if it has to start again."""
@@ -168,30 +152,29 @@ class Upsert:
             raise ConcurrencyError(f"document '{id}' has expired")
         version = {id: "" if owner is None else owner.change_vector}
         owner_members = {} if owner is None else members_of(owner.json)
-        if not are_alike(self._rule, owner_members, self._members):
-            # The owner may have changed since the error. It may also have the value by default, or on another node.
+        if owner is None or not self._has_value(owner):
+            # The owner may have changed since the error. It may also have the value on another node.
             # If the same error occurs again without a change of the owner, it is about this version.
             if version != self._unconfirmed:
                 self._unconfirmed = version
                 raise ConcurrencyError(f"document '{id}' keeps changing")
-            # The error may name another rule, such as that of a former name, and still be about the owner.
-            is_owner = owner is not None and value_of(self._rule, self._members) is not None and self._has_value(owner)
-            if tuple(duplicate.fields) != self._fields and not is_owner:
+            if tuple(duplicate.fields) != self._fields:
                 raise duplicate
         return self._replace(id, version, owner_members)
 
     def _find_owner(self) -> Stored | None:
         """Return the owner. Raises DuplicateValue if there are several."""
-        if value_of(self._rule, self._members) is None:
+        if self._unique_value is None:
             return None
-        tests = list(map(partial(_test_for, self._rule), self._rule.paths, texts_of(self._rule, self._members)))
-        plan = with_page(msgspec.json.encode(FindPlan([tests[:TESTS_MAX]], takes_archived=True)), ALL_MATCHES)
+        branches = _branches_for(self._rule, self._members)
+        plan = with_page(msgspec.json.encode(FindPlan(branches, takes_archived=True)), ALL_MATCHES)
         matching = Matching(self._documents, AllOf([]), self._database.options, is_for_write=True)
         candidates = map(ReceivedDocument.of, matching.ask(Lookup(find_clause(plan))).results)
-        owners = (stored for stored in candidates if are_alike(self._rule, members_of(stored.json), self._members))
+        owners = filter(self._has_value, candidates)
         live = [stored for stored in owners if self._documents.holds(stored, is_for_write=True)]
         if len(live) > 1:
-            error = DuplicateValue.of(self._rule.name, self._fields, texts_of(self._rule, self._members), live[0].id)
+            texts = [_text_at(self._members, path) for path in self._rule.paths]
+            error = DuplicateValue.of(self._rule.name, self._fields, texts, live[0].id)
             error.has_more_owners = True
             raise error
         return live[0] if live else None
@@ -218,13 +201,50 @@ class Upsert:
             raise
 
 
-def _test_for(rule: UniqueRule, path: Path, text: bytes) -> Tree:
-    """Return the test of a find that passes at least the documents with this JSON in a field of a rule."""
+def _branches_for(rule: UniqueRule, members: Members) -> list[list[Tree]]:
+    """Return the branches of a find whose results include all documents with the same value under a rule."""
+    branches: list[list[Tree]] = [[]]
+    for path, reading in list(rule.readings_by_path.items())[:TESTS_MAX]:
+        paths = (path, *reading.other_paths)
+        text = _text_at(members, path)
+        if text == b"null" or len(branches) * len(paths) > BRANCHES_MAX or _is_default(rule, path, text):
+            continue
+        if all(tests := [_test_for(rule, reading, other, text, rule.compares_times(path)) for other in paths]):
+            branches = [[*branch, test] for branch, test in product(branches, tests)]
+    return branches
+
+
+def _text_at(members: Members, path: Path) -> bytes:
+    """Return the JSON of a field, or else null."""
+    text = to_json(members.get(path[0]))
+    if len(path) == 1:
+        return text
+    return _text_at(members_of(text), path[1:]) if text.startswith(b"{") else b"null"
+
+
+def _is_default(rule: UniqueRule, path: Path, text: bytes) -> bool:
+    reading = rule.readings_by_path[path]
+    if not reading.default:
+        return False
+    alone = UniqueRule("", (("v",),), rule.ignores_case, frozenset([("v",)]), (reading,))
+    return value_under(alone, b'{"v":%b}' % text) == value_under(alone, b"{}")
+
+
+def _test_for(rule: UniqueRule, reading: FieldReading, path: Path, text: bytes, compares_times: bool) -> Tree:
+    """Return a test that passes at least the documents with this JSON under a path, or None if there is none."""
     value = msgspec.json.decode(text) if text.startswith(b'"') else msgspec.Raw(text)
-    moment = moment_of(value) if rule.compares_times(path) else None
+    moment = moment_of(value) if compares_times or reading.type in (FieldType.DATE, FieldType.DATETIME) else None
     if moment is not None and MINYEAR < moment.year < MAXYEAR:
         ticks = ticks_of(moment)
         return (path, ColumnReading.TIME, False, False, None), "range", (ticks, ticks, True, True), _ANY_VALUE
+    typed_column = path, reading.column_reading, False, False, None
+    if reading.type in (FieldType.INTEGER, FieldType.FLOAT, FieldType.DECIMAL) and not isinstance(value, str):
+        return typed_column, "in", [value], _ANY_VALUE
+    if reading.type is FieldType.UUID and isinstance(value, str):
+        with suppress(ValueError):
+            return typed_column, "in", [str(UUID(value))], _ANY_VALUE
+    if reading.column_reading is not ColumnReading.JSON:
+        return None
     column = path, ColumnReading.FOLDED if rule.ignores_case else ColumnReading.JSON, False, False, None
     if isinstance(value, str) and rule.ignores_case:
         value = folded(value)

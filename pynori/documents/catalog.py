@@ -243,7 +243,6 @@ def _validate_entry(key: str, entry: CatalogEntry) -> None:
         if to_lower(declaration.collection) != key:
             raise InvalidArgument(f"'{declaration.name[:200]}' does not belong to the collection '{key}'")
     for rule in entry.rules:
-        if not rule.paths or not all(rule.paths):
-            raise InvalidArgument(f"a unique rule of '{key}' needs at least one field, and a name for each")
+        rule.validate()
     for index in entry.indexes:
         index.validate()

@@ -24,6 +24,7 @@ import pytest
 
 import pynori
 from pynori.errors import DocumentDoesNotFit, DuplicateValue
+from tests.api.rules import with_forced_rules
 
 LIBRARIES = ["dataclass", "attrs", "msgspec", "pydantic", "aliases"]
 REQUIRED = msgspec.NODEFAULT
@@ -395,7 +396,7 @@ class History:
         for id, data in self.valid().items():
             owners[value_at(data, names)].append(copies.put(self.stored[id]))
         owners.pop(None, None)
-        rows = self.db.collection(self.version.cls, copies.name, unique=[".".join(names)])
+        rows = with_forced_rules(self.db, self.version.cls, copies.name, unique=[".".join(names)])
         assert sorted(group.ids for group in rows.duplicates()) == sorted(
             sorted(ids) for ids in owners.values() if ids[1:]
         )

@@ -46,27 +46,27 @@ class Log:
         lambda db: db.transaction(lambda session: session.update(Item, 2, code="tea")),
     ],
 )
-def test_a_rule_that_a_rename_leaves_behind_warns_once_and_is_not_declared(memory, write):
-    memory.collection("Items", unique=["sku"]).put({"sku": "rum"}, id=2)
-    with pytest.warns(RuntimeWarning, match="'Unique/Items/sku' does not apply to 'code'") as caught:
+def test_a_rule_follows_a_former_name_at_the_first_write(memory, write):
+    memory.collection("Items", unique=["sku"]).put_many([{"sku": "tea"}])
+    memory.put("items/2", {"sku": "rum"})
+    with pytest.raises(DuplicateValue):
         write(memory)
-    assert [warning.filename for warning in caught] == [__file__]
-    write(memory)
-    assert [rule.fields for rule in memory.backend.unique_rules()] == [("sku",)]
+    assert [rule.fields for rule in memory.backend.unique_rules()] == [("sku",), ("code",)]
 
 
-def test_a_rule_that_is_declared_after_the_first_write_warns_too(db):
+def test_a_rule_that_is_declared_after_the_first_write_follows_too(db):
     items = db.collection(Item)
     items.put(Item("tea"))
-    with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
-        db.collection("Items", unique=["sku"]).put({"sku": "rum"})
+    db.collection("Items", unique=["sku"]).put({"sku": "rum"})
+    for code in ("tea", "rum"):
+        with pytest.raises(DuplicateValue):
+            items.put(Item(code))
 
 
 def test_a_change_of_case_never_deletes_the_old_rule(db):
     db.collection("Items", unique=["Code"]).put({"Code": "tea"})
     item = make_dataclass("Item", [("code", Annotated[str, Formerly("Code")])])
-    with pytest.warns(RuntimeWarning, match="does not apply to 'code'"):
-        db.collection(item).put(item("rum"))
+    db.collection(item).put(item("rum"))
     db.collection(item, unique=["code"]).put(item("gin"))
     assert [rule.fields for rule in db.backend.unique_rules()] == [("Code",), ("code",)]
     for code in ("tea", "rum", "gin"):
@@ -77,14 +77,12 @@ def test_a_change_of_case_never_deletes_the_old_rule(db):
         db.collection("Items").put({"code": "tea"})
 
 
-def test_a_nested_combination_warns_until_a_migration_renames_it(memory):
-    memory.collection("Offers", unique=[("item.shop", "item.sku")]).put({"item": {"sku": "tea"}})
+def test_a_nested_combination_follows_a_former_name(memory):
+    memory.collection("Offers", unique=[("item.price", "item.sku")]).put({"item": {"sku": "tea", "price": 1}})
     offer = make_dataclass("Offer", [("item", Item)])
-    with pytest.warns(RuntimeWarning, match=r"\('item.shop', 'item.code'\)"):
-        memory.collection(offer).put(offer(Item("rum")))
-    memory.migrate([Migration("code", "Offers", Rename("item.sku", "item.code"))])
-    newer = make_dataclass("Offer", [("item", Item)])
-    memory.collection(newer).put(newer(Item("gin")))
+    with pytest.raises(DuplicateValue):
+        memory.collection(offer).put(offer(Item("tea", 1)))
+    memory.collection(offer).put(offer(Item("tea", 2)))
 
 
 def test_a_rename_of_a_unique_field_gives_no_warning_and_one_new_rule(db):

@@ -407,8 +407,10 @@ def test_duplicates_count_a_missing_field_as_its_default(db):
         label: str = "a"
 
     ids = db.collection("Shelves").put_many([{"label": "a"}, {}, {"label": "b"}])
-    (duplicates,) = db.collection(Shelf, "Shelves", unique=["label"]).duplicates()
+    (duplicates,) = db.collection(Shelf, "Shelves").duplicates(on="label")
     assert duplicates.ids == ids[:2]
+    with pytest.raises(errors.DuplicateValue, match="cannot be declared"):
+        db.collection(Shelf, "Shelves", unique=["label"])
 
 
 def test_a_case_insensitive_rule_covers_a_default_that_the_class_omits(db):
@@ -432,69 +434,9 @@ def test_a_case_insensitive_rule_covers_a_default_that_the_class_omits(db):
     assert db.get(first) == {"name": "ADA"}
 
 
-@pytest.mark.parametrize("in_transaction", [False, True])
-def test_two_old_documents_cannot_take_one_name_between_the_check_and_the_write(db, monkeypatch, in_transaction):
-    @dataclass
-    class Aisle:
-        name: str
-        shop: str = "main"
-
-    first, second = db.collection("Aisles").put_many([{"name": "a"}, {"name": "b"}])
-    aisles = db.collection(Aisle, unique=[("shop", "name")])
-    write = db.backend.write
-
-    def write_after_rival(transaction):
-        monkeypatch.setattr(db.backend, "write", write)
-        aisles.update(second, name="c")
-        return write(transaction)
-
-    def rename():
-        if in_transaction:
-            db.transaction(lambda session: setattr(session.get(aisles, first), "name", "c"))
-        else:
-            aisles.update(first, name="c")
-
-    monkeypatch.setattr(db.backend, "write", write_after_rival)
-    with pytest.raises(pynori.errors.DuplicateValue):
-        rename()
-    assert [db.get(first), db.get(second)] == [{"name": "a"}, {"name": "c"}]
-
-
 class Desk(msgspec.Struct, omit_defaults=True):
     name: str
     floor: int = 0
-
-
-def give_name_away(desks):
-    desks.delete("desks/mine")
-    desks.put(Desk("a"))
-
-
-@pytest.mark.parametrize(
-    ("stored", "write"),
-    [
-        (Desk("b"), lambda desks: desks.put(Desk("a"))),
-        (Desk("a"), lambda desks: desks.put(Desk("a"), id="desks/mine")),
-        (Desk("b", 1), lambda desks: desks.update("desks/other", floor=0)),
-        (Desk("b"), lambda desks: desks.put_many([*map(Desk, map(str, range(100))), Desk("a")])),
-    ],
-    ids=["new", "unchanged", "with its default stored", "many"],
-)
-def test_a_write_is_checked_again_after_a_rival_that_omits_the_default(db, monkeypatch, stored, write):
-    desks = db.collection(Desk, unique=[("floor", "name")])
-    desks.put(stored, id="desks/mine")
-    desks.put(Desk("a", 2), id="desks/other")
-    backend_write = db.backend.write
-
-    def write_after_rival(transaction):
-        monkeypatch.setattr(db.backend, "write", backend_write)
-        give_name_away(desks)
-        return backend_write(transaction)
-
-    monkeypatch.setattr(db.backend, "write", write_after_rival)
-    with pytest.raises(pynori.errors.DuplicateValue):
-        write(desks)
-    assert not desks.duplicates()
 
 
 @pytest.mark.parametrize(("name", "ids"), [("a", ["desks/2", "desks/1"]), ("b", ["desks/", "desks/"])])
@@ -532,9 +474,9 @@ def test_a_missing_default_counts_as_pydantic_converts_it(db, field):
     kind = pydantic.create_model("Fee", amount=field)
     db.collection("Fees").put({})
     duplicate = db.collection(kind).put(kind())
+    assert len(db.collection(kind).duplicates(on="amount")) == 1
+    db.delete(duplicate)
     fees = db.collection(kind, unique=["amount"])
-    assert len(fees.duplicates()) == 1
-    fees.delete(duplicate)
     fees.put(kind(amount=2))
     with pytest.raises(pynori.errors.DuplicateValue):
         fees.put(kind())
@@ -580,7 +522,10 @@ def test_a_default_that_a_validator_method_converts_is_not_missed(memory):
         def lower(cls, name):
             return name.lower()
 
-    memory.collection("Tags").put({})
+    key = memory.collection("Tags").put({})
+    with pytest.raises(errors.InvalidArgument, match="computes another value"):
+        memory.collection(Tag, unique=["name"])
+    memory.collection(Tag).put(memory.collection(Tag)[key], id=key)
     tags = memory.collection(Tag, unique=["name"])
     tags.put(Tag(name="other"))
     with pytest.raises(errors.DuplicateValue):
@@ -609,57 +554,3 @@ def test_duplicates_gives_no_document_the_default_of_another_class(memory):
     parts = memory.collection(Door | Wall, "Parts", unique=["key"])
     parts.put_many([Wall(1), Wall(2), Door()])
     assert parts.duplicates() == []
-
-
-def test_a_batch_does_not_read_the_cross_product_of_its_values(memory):
-    seen = set()
-
-    @dataclass
-    class Seat:
-        row: int
-        column: int
-        floor: int = 0
-
-        def __post_init__(self):
-            seen.add((self.row, self.column))
-
-    memory.collection("Seats").put_many([{"row": 1, "column": 2}, {"row": 2, "column": 1}])
-    seats = memory.collection(Seat, unique=[("row", "column", "floor")])
-    seats.put_many([Seat(1, 1), Seat(2, 2)])
-    assert seen == {(1, 1), (2, 2)}
-    with pytest.raises(errors.DuplicateValue):
-        seats.put_many([Seat(3, 3), Seat(2, 1)])
-
-
-def test_a_check_that_deletes_an_expired_owner_does_not_wait_for_its_own_precedence(
-    late_first_sweep, memory, monkeypatch
-):
-    class Lease(msgspec.Struct, omit_defaults=True):
-        name: str = "main"
-
-    leases = memory.collection(Lease, unique=["name"])
-    calls = []
-    take = memory.backend.take_precedence
-    write = memory.backend.write
-
-    def lose_until_precedence(transaction):
-        if not calls:
-            raise errors.ConcurrencyError("the result of a query has changed")
-        return write(transaction)
-
-    def take_after_rival(request):
-        calls.append("take")
-        if len(calls) == 1:
-            leases.put(Lease(), ttl=-1)
-        return take(request)
-
-    def record(name, function, *arguments):
-        calls.append(name)
-        return function(*arguments)
-
-    monkeypatch.setattr(memory.backend, "write", lose_until_precedence)
-    monkeypatch.setattr(memory.backend, "take_precedence", take_after_rival)
-    for owner, name in ((memory.backend, "end_precedence"), (memory.connected, "confirm_expired")):
-        monkeypatch.setattr(owner, name, partial(record, name, getattr(owner, name)))
-    leases.put(Lease())
-    assert calls[:3] == ["take", "end_precedence", "confirm_expired"]

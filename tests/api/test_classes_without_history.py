@@ -70,6 +70,5 @@ def test_a_row_of_a_subclass_gets_nested_defaults_without_an_object():
 def test_populate_by_name_is_no_rename(memory):
     rows = memory.collection(Aliased, "Rows", unique=["hits"])
     rows.put(Aliased(hits=1))
-    assert not rows.documents.database._checks
     memory.collection("Rows").put({"hits": 2})
     assert len(rows.query("order by hits")) == 2

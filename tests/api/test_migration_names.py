@@ -162,9 +162,9 @@ def test_a_unique_rule_does_not_lapse_in_silence(db):
     users.put_many([{"mail": "A"}, {"mail": "B"}])
     migrations = [Migration("email", users, Rename("mail", "email")), Migration("login", users, to_login)]
     for dry_run in (True, False):
-        with pytest.warns(UserWarning, match=r"rule on \['email'\], and adds \['login'\]") as caught:
+        with pytest.raises(pynori.errors.InvalidArgument, match=r"rule on \['email'\], and adds \['login'\]"):
             db.migrate(migrations, dry_run=dry_run)
-        assert [warning.filename for warning in caught] == [__file__]
+    assert list(users) == [{"email": "A"}, {"email": "B"}]
 
 
 @pytest.mark.parametrize("function", [to_login, lambda user: user.update(email=None, is_closed=True)])

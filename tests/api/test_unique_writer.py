@@ -14,11 +14,9 @@ from pynori_core.tools import backup_records, check
 
 import pynori
 from pynori.api.collection import collection_of
-from pynori.api.document import members_of
-from pynori.api.unique_values import value_of
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.unique_rules import UniqueRule
+from pynori.documents.unique_rules import FieldReading, FieldType, UniqueRule, value_under
 from pynori.embed.definitions import read_configuration, save_configuration
 from pynori.embed.store import open_store
 from pynori.errors import DuplicateValue, InvalidArgument
@@ -118,8 +116,12 @@ def test_health_reports_earlier_duplicates_until_they_are_gone(server, url):
         wait_until(lambda: "duplicates" not in json.dumps(client.get_json("/health")))
 
 
-@pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
-def test_the_writer_and_the_client_agree_on_equal_values(memory, options):
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}]
+    + [{"readings": (FieldReading(field_type),)} for field_type in FieldType],
+)
+def test_equal_values_meet_in_the_index(memory, options):
     rule = UniqueRule("Rows", (("v",),), **options)
     force_rule(memory, rule)
     owners = {}
@@ -130,8 +132,8 @@ def test_the_writer_and_the_client_agree_on_equal_values(memory, options):
             owner = memory.put(id, body).id
         except DuplicateValue as error:
             owner = error.document_id
-        assert owner == owners.setdefault(value_of(rule, members_of(body)) or id, id), scalar
-    assert 20 < len(owners) < len(SCALARS) - 10
+        assert owner == owners.setdefault(value_under(rule, body) or id, id), scalar
+    assert 15 < len(owners) < len(SCALARS) - 8
 
 
 @pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
@@ -141,7 +143,7 @@ def test_duplicates_are_the_documents_with_equal_values(memory, options, paths):
     groups = {}
     for number, scalar in enumerate([*SCALARS, "[]", "{}"] * 2):
         body = f'{{"v":{scalar},"box":{{"v":1}},"@metadata":{{"@collection":"Rows"}}}}'.encode()
-        groups.setdefault(value_of(rule, members_of(body)), []).append(memory.put(f"rows/{number:03}", body).id)
+        groups.setdefault(value_under(rule, body), []).append(memory.put(f"rows/{number:03}", body).id)
     del groups[None]
     force_rule(memory, rule)
     assert [group.ids for group in memory.collection("Rows").duplicates()] == sorted(groups.values())

@@ -25,12 +25,16 @@ def test_the_golden_rules_file_is_enforced(tmp_path):
     shutil.copy(GOLDEN, tmp_path)
     with pynori.open(tmp_path) as db:
         unique = {"Unique/Users/login.email/shop.ignore-case": ("login.email", "shop"), "Unique/Users/at": ("at",)}
+        unique["Unique/Users/badge/floor"] = ("badge", "floor")
         assert db.catalog() == {"Users": (unique, {"Values/Users/shop/-age": ("shop", "-age")})}
         users = db.collection("Users")
         users.put({"shop": 1, "login": {"email": "ada"}, "at": "2026-01-01T12:00:00Z"})
         for duplicate in ({"shop": 1, "login": {"email": "ADA"}}, {"shop": 2, "at": "2026-01-01T13:00:00+01:00"}):
             with pytest.raises(DuplicateValue):
                 users.put(duplicate)
+        users.put({"shop": 3, "card": {"id": "AB" * 16}})
+        with pytest.raises(DuplicateValue):
+            users.put({"shop": 4, "badge": "ab" * 16, "floor": "1"})
         with pytest.raises(SchemaViolation):
             users.put({})
 

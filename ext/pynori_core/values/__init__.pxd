@@ -37,12 +37,13 @@ cdef enum KeyForm:
     FORM_GROUP                         # the same without that hash
     FORM_SORT                          # whole
 
-cdef enum ValueFlag:                   # what is known of the values that were read; the first four are stored
+cdef enum ValueFlag:                   # what is known of the values that were read; part of the format
     IS_SHORTENED = 1
     IS_FANNED_OUT = 2                  # It is an item of a list, or was found through one.
     IS_CONDITIONAL = 4                 # Its document is archived or has a time of expiration.
     LACKS_SCALAR = 8                   # It is null, a list or an object.
     IS_IRREGULAR = 16                  # Only the application's class can say what it means.
+    IS_CONVERTED = 32                  # It is irregular, and has this key only for a unique rule. Finds skip the entry.
 
 cdef enum ListRule:                    # which values of a column that fans out count; as in `pynori/documents/finds.py`
     LISTS_AND_SCALARS = 0
@@ -257,8 +258,11 @@ cdef inline size_t key_list_count(const KeyList* list) noexcept nogil:
 cdef void key_list_init(KeyList* list) noexcept nogil
 cdef void key_list_release(KeyList* list) noexcept nogil
 
-# Append the digits of a number without zeros at either end, its exponent and its sign. For zero, append nothing.
-cdef void digits_append(Output* output, const BlittableValue* number) noexcept nogil
+# Return what a rule knows of a field besides its path. The result has the type 0 if that is nothing.
+cdef BlittableValue rule_field(const BlittableValue* rule, uint32_t position) noexcept nogil
+# Append bytes that are equal for the scalars which are equal in a field of a rule, and only for those.
+cdef void rule_value_append(Output* output, const BlittableValue* rule, uint32_t position,
+                            const BlittableValue* value) noexcept nogil
 # Append the columns of a rule's index. `pynori/documents/unique_rules.py` encodes the rule.
 cdef void rule_columns_append(Output* output, const BlittableValue* rule) noexcept nogil
 # Append the columns that a plan describes. False: they are malformed.

@@ -4,10 +4,10 @@ Two columns with the same bytes mean the same, so a find recognizes its indexes 
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
-from libc.string cimport memchr, memcmp, memcpy, memset
+from libc.string cimport memchr, memcmp, memcpy
 
 from pynori_core.base cimport OK, Output, load32, output_append, output_clear, output_reserve
-from pynori_core.conditions cimport element_of, member_of, root_of
+from pynori_core.conditions cimport element_of, root_of
 from pynori_core.documents cimport Item, Text, identifier_key
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING, BLITTABLE_TRUE,
@@ -17,7 +17,6 @@ from pynori_core.encoding cimport (
 cdef enum:
     # With these sizes, the key of an entry always fits into a tree.
     TEXT_SIZE_MAX = 256
-    WIDE_RULE_TEXT_SIZE_MAX = 16       # for a rule with more than COLUMNS_MAX fields
     ITEMS_MAX = 1024                   # A document with more values in one column is irregular.
     FIELD_OFFSET = 5                   # of the bytes of a Column that do not depend on its direction
 
@@ -31,16 +30,10 @@ cdef struct ColumnValues:              # what `column_read` has appended: each k
 
 # ---- making columns
 
-cdef bint column_append(Output* output, Column column, const BlittableValue* names,
-                        const BlittableValue* default) noexcept nogil:
-    cdef size_t start = output.size
+cdef bint names_append(Output* output, const BlittableValue* names) noexcept nogil:
     cdef BlittableValue name
     cdef Text text = Text(NULL, 0)
     cdef uint32_t index, size
-    output_append(output, &column, sizeof(Column))
-    if default.type != 0 and operand_encode(output, default, &column) & (IS_SHORTENED | IS_IRREGULAR):
-        output.size = start + sizeof(Column)
-    column.default_size = <uint16_t>(output.size - start - sizeof(Column))
     for index in range(blittable_count(names)):
         name = element_of(names, index)
         if name.type != BLITTABLE_STRING:
@@ -49,11 +42,26 @@ cdef bint column_append(Output* output, Column column, const BlittableValue* nam
         size = <uint32_t>text.size
         output_append(output, &size, sizeof(size))
         key_append(output, text, False)
+    return True
+
+
+cdef bint column_end(Output* output, Column column, size_t start) noexcept nogil:
+    """Write the fixed part of the column that begins at an offset, now that its size is known."""
     if output.failure != OK:
         return False
     column.size = <uint32_t>(output.size - start)
     memcpy(output.data + start, &column, sizeof(Column))
     return True
+
+
+cdef bint column_append(Output* output, Column column, const BlittableValue* names,
+                        const BlittableValue* default) noexcept nogil:
+    cdef size_t start = output.size
+    output_append(output, &column, sizeof(Column))
+    if default.type != 0 and operand_encode(output, default, &column) & (IS_SHORTENED | IS_IRREGULAR):
+        output.size = start + sizeof(Column)
+    column.default_size = <uint16_t>(output.size - start - sizeof(Column))
+    return names_append(output, names) and column_end(output, column, start)
 
 
 cdef bint described_column_append(Output* output, const BlittableValue* description) noexcept nogil:
@@ -77,25 +85,6 @@ cdef bint columns_append(Output* output, const BlittableValue* descriptions) noe
         if element_of(&description, 2).type == BLITTABLE_TRUE or not described_column_append(output, &description):
             return False
     return True
-
-
-cdef void rule_columns_append(Output* output, const BlittableValue* rule) noexcept nogil:
-    cdef BlittableValue paths = member_of(rule, b"Paths")
-    cdef BlittableValue are_times = member_of(rule, b"AreTimes")
-    cdef bint ignores_case = member_of(rule, b"IgnoresCase").type == BLITTABLE_TRUE
-    cdef uint16_t text_size_max = TEXT_SIZE_MAX if blittable_count(&paths) <= COLUMNS_MAX else WIDE_RULE_TEXT_SIZE_MAX
-    cdef BlittableValue path, null
-    cdef uint8_t reading
-    cdef uint32_t index
-    memset(&null, 0, sizeof(BlittableValue))
-    null.type = BLITTABLE_NULL
-    for index in range(min(blittable_count(&paths), <uint32_t>RULE_COLUMNS_MAX)):
-        path = element_of(&paths, index)
-        if element_of(&are_times, index).type == BLITTABLE_TRUE:
-            reading = READ_FOLDED_INSTANT if ignores_case else READ_INSTANT
-        else:
-            reading = READ_FOLDED if ignores_case else READ_JSON
-        column_append(output, Column(0, False, False, reading, text_size_max, 0), &path, &null)
 
 
 cdef bint are_columns_sound(Text columns) noexcept nogil:

@@ -2,7 +2,8 @@
 
 A document has one entry, or one for each item of a list. If any of its values is irregular, it has a single entry in a
 section that every find reads. Under a unique rule, a value with several entries also has a *mark*, so that duplicates
-are listed without reading the whole index.
+are listed without reading the whole index, and a document with a converted value (`rules.pyx`) has an entry in both
+sections.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
@@ -49,7 +50,10 @@ cdef int entries_read(Output* entries, const IndexRecord* index, IndexedVersion 
     output_clear(entries)
     output_clear(values)
     while is_column_of(column, columns):
-        read = column_read(values, column, &document, version.id, FORM_ENTRY, LISTS_AND_SCALARS)
+        if index.rule_id:
+            read = rule_column_read(values, column, &document)
+        else:
+            read = column_read(values, column, &document, version.id, FORM_ENTRY, LISTS_AND_SCALARS)
         if read.count == 0:                # The other columns must still lead to a document with an empty list.
             value_begin(values)
             output_byte(values, TAG_NULL)
@@ -70,6 +74,8 @@ cdef int entries_read(Output* entries, const IndexRecord* index, IndexedVersion 
         entry_append(entries, index, values, offsets, id_key, value_flags)
         if entry_count > 1:
             offsets[list_position] = value_after(values, offsets[list_position])
+    if value_flags & IS_CONVERTED:
+        entry_append(entries, index, NULL, NULL, id_key, IS_IRREGULAR)
     return entries.failure
 
 

@@ -192,7 +192,7 @@ cdef int entry_visit(Finder* finder, const Branch* branch) noexcept nogil:
     cdef Text id_key
     cdef Item item
     cdef int code = entry_value_read(&finder.cursor, &entry, &id_key)
-    if code != OK:
+    if code != OK or entry.flags & IS_CONVERTED:
         return code
     cdef bint is_past = finder.has_page and (finder.tie.size == 0 or compare_to_end(key, output_text(&finder.tie)) != 0)
     cdef Text sized_id = Text(id_key.data - sizeof(uint16_t), id_key.size + sizeof(uint16_t))

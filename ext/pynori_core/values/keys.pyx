@@ -71,6 +71,12 @@ cdef inline void id_append(Output* output, Text id_key) noexcept nogil:
     output_append(output, id_key.data, id_key.size)
 
 
+cdef inline Text text_of_string(const BlittableValue* string) noexcept nogil:
+    cdef Text text = Text(NULL, 0)
+    blittable_string(string, &text.data, &text.size)
+    return text
+
+
 # ---- numbers
 
 cdef int64_t exponent_read(const uint8_t* text, const uint8_t* end) noexcept nogil:
@@ -85,23 +91,26 @@ cdef int64_t exponent_read(const uint8_t* text, const uint8_t* end) noexcept nog
     return -exponent if is_negative else exponent
 
 
-cdef void digits_append(Output* output, const BlittableValue* number) noexcept nogil:
-    cdef size_t start = output.size
+cdef void digits_normalize(Output* output, size_t start) noexcept nogil:
+    """Replace the number from `start` on by its digits without zeros at either end, its exponent and its sign.
+
+    Nothing is left of zero.
+    """
     cdef size_t read = start
     cdef size_t written = start
     cdef int64_t exponent = 0
     cdef bint is_fraction = False
-    cdef bint is_negative
+    cdef bint is_negative = False
     cdef uint8_t character
-    json_write(output, number)
     if output.failure != OK:
         return
-    is_negative = output.data[start] == c'-'
     while read < output.size and output.data[read] not in b"eE":
         character = output.data[read]
         read += 1
         if character == c'.':
             is_fraction = True
+        elif character == c'-':
+            is_negative = True
         elif is_digit(character):
             exponent -= is_fraction
             if character != c'0' or written > start:
@@ -128,11 +137,30 @@ cdef void hash_in_place(Output* output, size_t start) noexcept nogil:
 
 cdef bint is_spelt_as_integer(const BlittableValue* number) noexcept nogil:
     cdef Text text = Text(NULL, 0)
-    if number.type != BLITTABLE_NUMBER_TEXT:
+    if number.type not in (BLITTABLE_NUMBER_TEXT, BLITTABLE_STRING):
         return number.type == BLITTABLE_INTEGER
     blittable_string(number, &text.data, &text.size)
     return not (memchr(text.data, c'.', text.size) or memchr(text.data, c'e', text.size)
                 or memchr(text.data, c'E', text.size))
+
+
+cdef void digits_append(Output* output, const BlittableValue* number, double rounded, uint8_t reading) noexcept nogil:
+    """Append what tells a number from others that round to the same float. It may be spelt in a string.
+
+    As in Python, 1e30 is a float, and differs from the integer with thirty zeros.
+    """
+    cdef char digits[FLOAT_DIGITS_MAX]
+    cdef size_t start = output.size
+    cdef bint is_large = fabs(rounded) >= EXACT_INTEGER_MAX
+    cdef bint is_float = reading == READ_FLOAT or (
+        is_large and reading != READ_DECIMAL and not is_spelt_as_integer(number))
+    if (is_float and isfinite(rounded)) or number.type in (BLITTABLE_FALSE, BLITTABLE_TRUE):
+        output_append(output, digits, snprintf(digits, sizeof(digits), b"%.0f", rounded))
+    elif number.type == BLITTABLE_STRING:
+        key_append(output, text_of_string(number), False)
+    else:
+        json_write(output, number)
+    digits_normalize(output, start)
 
 
 cdef void magnitude_append(Output* output, const BlittableValue* number, double rounded, bint is_float) noexcept nogil:
@@ -155,9 +183,14 @@ cdef void magnitude_append(Output* output, const BlittableValue* number, double 
 
 cdef int number_encode(Output* output, const BlittableValue* number, uint8_t reading, KeyForm form) noexcept nogil:
     cdef double rounded = number.type == BLITTABLE_TRUE
-    cdef uint64_t bits
     if blittable_is_number(number) and blittable_double(number, &rounded) != OK:
         return IS_IRREGULAR
+    return rounded_encode(output, number, rounded, reading, form)
+
+
+cdef int rounded_encode(Output* output, const BlittableValue* number, double rounded, uint8_t reading,
+                        KeyForm form) noexcept nogil:
+    cdef uint64_t bits
     if rounded == 0:
         rounded = 0                    # without the sign
     memcpy(&bits, &rounded, sizeof(bits))
@@ -169,7 +202,7 @@ cdef int number_encode(Output* output, const BlittableValue* number, uint8_t rea
     if form == FORM_SORT:
         magnitude_append(output, number, rounded, reading == READ_FLOAT)
     elif form == FORM_ENTRY:
-        digits_append(output, number)
+        digits_append(output, number, rounded, reading)
         hash_in_place(output, start)
     return IS_SHORTENED
 
@@ -185,12 +218,6 @@ cdef bint is_short_decimal(const BlittableValue* number) noexcept nogil:
 
 
 # ---- strings and times
-
-cdef inline Text text_of_string(const BlittableValue* string) noexcept nogil:
-    cdef Text text = Text(NULL, 0)
-    blittable_string(string, &text.data, &text.size)
-    return text
-
 
 cdef int string_encode(Output* output, Text text, const Column* column, KeyForm form) noexcept nogil:
     cdef size_t offset

@@ -53,6 +53,13 @@ def marked_documents(
     Equal values have equal bytes. A document that has expired by `now` has none. That is in ticks, or 0.
     """
 
+class UniqueValues:
+    """Reads the values that documents have under a rule, as the writer does."""
+
+    def __init__(self, rule_json: bytes) -> None: ...
+    def read(self, document_json: bytes) -> bytes | None:
+        """Return bytes that are equal for equal values. None: a field is missing or null, a list or an object."""
+
 # ---- document_writer
 
 @final

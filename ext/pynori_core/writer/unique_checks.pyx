@@ -212,15 +212,14 @@ cdef void refusal_describe(const BlittableValue* rule, const BlittableValue* tak
                            Output* output) noexcept nogil:
     """Write an array: the rule, the values, the owner's id, and whether there are more owners."""
     cdef BlittableValue paths = member_of(rule, b"Paths")
-    cdef BlittableValue path, value
+    cdef BlittableValue value
     cdef uint32_t index
     output_clear(output)
     output_byte(output, c'[')
     json_write(output, rule)
     output_byte(output, c',')
     for index in range(blittable_count(&paths)):
-        path = element_of(&paths, index)
-        value = value_at(taker, &path)
+        value = field_value(rule, index, taker)
         value.type = value.type or BLITTABLE_NULL
         output_byte(output, c',' if index else c'[')
         json_write(output, &value)

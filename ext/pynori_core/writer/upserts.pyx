@@ -105,7 +105,8 @@ cdef int free_expired_id(Writer* writer, const Command* command, uint32_t collec
 
 cdef void kept_field_write(const BlittableValue* condition, BlittableValue document, Output* json) noexcept nogil:
     cdef BlittableValue path = member_of(condition, b"KeptPath")
-    cdef BlittableValue value = value_at(&document, &path)
+    cdef bint has_holder = False
+    cdef BlittableValue value = value_at(&document, &path, &has_holder)
     if blittable_count(&path) and value.type != 0:
         json_write(json, &value)
 

@@ -44,8 +44,7 @@ def migrate_all(
         warn_of_unrelated_list(database.backend, order)
     if dry_run:
         _check_first_renames(database, [migration for migration in order if not records[migration].finished])
-    with database.postpone_reviews():
-        reports = (_rehearse if dry_run else _run)(database, records, option)
+    reports = (_rehearse if dry_run else _run)(database, records, option)
     changes = {(migration.collection, migration.name): migration.change for migration in order}
     for report in reports:
         if not report.total_count:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Literal
 
 from pynori.api.document import METADATA
+from pynori.api.querying.fields import Field
 from pynori.api.values import to_json
 from pynori.documents.unique_rules import Path
 from pynori.errors import AlreadyExists, InvalidArgument
@@ -19,14 +20,18 @@ class Rename:
     """The change of a `Migration` that renames or moves a field: `Rename("city", "address.town")`.
 
     Args:
-        old: The stored name, a dotted path, or a list of names. Documents without this field stay as they are.
+        old: The stored name, a dotted path, a list of names, or a field. Documents without it stay as they are.
         new: Its new name or path. If both paths lead through the same list, each item is changed.
         keep: Which value to keep, `"old"` or `"new"`, if both fields exist and differ. By default, the migration
             stops with `AlreadyExists`.
     """
 
     def __init__(
-        self, old: str | Sequence[str], new: str | Sequence[str], *, keep: Literal["old", "new"] | None = None
+        self,
+        old: str | Field | Sequence[str],
+        new: str | Field | Sequence[str],
+        *,
+        keep: Literal["old", "new"] | None = None,
     ) -> None:
         self.old = _parse_path(old)
         self.new = _parse_path(new)
@@ -90,6 +95,8 @@ def has_path(value: object, path: Path) -> bool:
 
 
 def _parse_path(given: object) -> Path:
+    if isinstance(given, Field):
+        given = [step.name for step in given._path.steps]
     names = given.split(".") if isinstance(given, str) else given
     if not (isinstance(names, Sequence) and names and all(isinstance(name, str) and name for name in names)):
         raise InvalidArgument(f"a field must be a name, a dotted path or a list of names, got {given!r:.60}")

@@ -155,7 +155,7 @@ class Runner:
             self._progress.show(self.report)
 
     def _copy_unique_rules(self, rename: Rename) -> None:
-        """Keep a unique field unique under its new name. The old rule stays, for the documents that are not done."""
+        """Keep a unique field unique under its new name. The old rule stays, for programs that use the old name."""
         for rule in renamed_rules(self._database.unique_rules(self._migration.collection), rename):
             declare(self._database, rule)
 
@@ -200,8 +200,6 @@ class Runner:
         if type(rename) is not Rename or not edits.are_possible(self._database) or self._checks_class:
             return False
         collection = self._migration.collection
-        if self._database.checks_field(collection, {rename.old[0], rename.new[0]}):
-            return False
         fence = (self._lease.id, self._lease.change_vector)
         plan = RenamePlan(limit=CANDIDATES_MAX, rename=(rename.old, rename.new), fence=fence)
         with next_transaction():

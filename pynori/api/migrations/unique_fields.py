@@ -1,4 +1,4 @@
-"""Keeps unique rules in force when a migration renames their fields, or warns that it cannot.
+"""Keeps unique rules in force when a migration renames their fields, or else refuses the migration.
 
 A `Rename` says where a field goes, so its rules are copied. Of a function, only the results are known.
 """
@@ -8,29 +8,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from msgspec.structs import replace
-
 from pynori.api.connected import Connected
-from pynori.api.document import METADATA, decode, members_of
+from pynori.api.document import METADATA, decode
 from pynori.api.migrations.definitions import Migration
 from pynori.api.migrations.rename import Rename
 from pynori.api.migrations.workspace import Workspace
 from pynori.api.names import folded
-from pynori.api.unique_values import quick_value_of
-from pynori.documents.unique_rules import Path, UniqueRule
-from pynori.errors import PynoriError
-from pynori.runtime.reporting.callers import warn_caller
+from pynori.documents.unique_rules import Path, UniqueRule, value_under
+from pynori.errors import InvalidArgument, PynoriError
 
 
 def renamed_rules(rules: Sequence[UniqueRule], rename: Rename) -> Iterator[UniqueRule]:
-    """Yield the rules that a collection lacks for the new name of a field."""
+    """Yield each rule of a renamed field under its new name."""
     length = len(rename.old)
     for rule in rules:
         moved = {path: rename.new + path[length:] if path[:length] == rename.old else path for path in rule.paths}
-        paths = tuple(sorted(moved.values()))  # as `unique=` declares them
-        renamed = replace(rule, paths=paths, time_paths=frozenset(moved[path] for path in rule.time_paths))
-        if all(set(other.paths) != set(paths) for other in rules):
-            yield renamed
+        if tuple(moved.values()) != rule.paths:
+            yield rule.renamed(moved)
 
 
 def known_rules(database: Connected) -> list[UniqueRule]:
@@ -42,29 +36,27 @@ def known_rules(database: Connected) -> list[UniqueRule]:
 
 
 class LapseCheck:
-    """Warns, once for each rule, if a function puts other fields in the place of a unique one."""
+    """Refuses a function that puts other fields in the place of a unique one."""
 
     def __init__(self, migration: Migration, rules: Sequence[UniqueRule]) -> None:
         self._migration = migration
-        self._rules = rules
-        self._unreported = [] if isinstance(migration.change, Rename) else list(rules)
+        self._rules = [] if isinstance(migration.change, Rename) else rules
 
     def check(self, workspace: Workspace) -> None:
-        """Look at the changes of a workspace before they are stored."""
-        for rule in tuple(self._unreported):
+        """Look at the changes of a workspace before they are stored. Raises InvalidArgument."""
+        for rule in self._rules:
             collection = folded(rule.collection)
             for key, change in workspace.changes.items():
                 stored = workspace.stored.get(key)
                 if stored is None or change.body is None or folded(change.collection) != collection:
                     continue
                 if new_paths := self._unguarded_paths(rule, stored.json, change.body):
-                    self._unreported.remove(rule)
-                    self._warn(rule, change.id, new_paths)
-                    break
+                    raise self._refusal(rule, change.id, new_paths)
 
     def _unguarded_paths(self, rule: UniqueRule, before: bytes, after: bytes) -> set[Path]:
         """Return the fields that a document has gained while it has lost its value, unless one of them is unique."""
-        if quick_value_of(rule, members_of(after)) is not None or quick_value_of(rule, members_of(before)) is None:
+        stored_rule = UniqueRule(rule.collection, rule.paths)  # without defaults and other names
+        if value_under(stored_rule, after) is not None or value_under(stored_rule, before) is None:
             return set()
         document = decode(after)
         if any(_is_null(document, path) for path in rule.paths):  # The value was cleared, and the field remains.
@@ -73,14 +65,13 @@ class LapseCheck:
         siblings = (other for other in self._rules if folded(other.collection) == folded(rule.collection))
         return set() if any(new_paths.intersection(other.paths) for other in siblings) else new_paths
 
-    def _warn(self, rule: UniqueRule, id: str, new_paths: set[Path]) -> None:
+    def _refusal(self, rule: UniqueRule, id: str, new_paths: set[Path]) -> InvalidArgument:
         new_fields = sorted(".".join(path) for path in new_paths)
-        message = (
+        return InvalidArgument(
             f"the migration '{self._migration.name}' takes '{id}' out of the unique rule on {list(rule.fields)}, and "
             f"adds {new_fields}, where duplicates are allowed. If it renames the field, use a Rename, or pass the new "
-            f"name to unique= of '{rule.collection}' first."
+            f"name to unique= of '{rule.collection}' first. Otherwise remove the rule '{rule.name}'."
         )
-        warn_caller(message, UserWarning)
 
 
 def _is_null(value: object, path: Path) -> bool:

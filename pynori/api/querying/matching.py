@@ -372,8 +372,7 @@ class Matching[T]:
         """Leave out the documents of other collections and classes, and those that have expired."""
         members = list(filter(self._is_member, rows))
         versions = (row.stored for row in members)
-        before_deletion = None if self.guards is None else self.guards.before_deletion
-        expired_ids = self.documents.settle_expiry(versions, self._is_for_write, before_deletion)
+        expired_ids = self.documents.settle_expiry(versions, self._is_for_write)
         return [row for row in members if row.stored.id not in expired_ids]
 
     def _is_member(self, row: Row[T]) -> bool:

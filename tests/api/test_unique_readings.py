@@ -1,0 +1,158 @@
+"""A rule stores how its class reads each field, so the writer enforces that for clients without the class."""
+
+from dataclasses import field, make_dataclass
+from datetime import date, datetime
+from decimal import Decimal
+from enum import IntEnum
+from typing import Annotated
+from uuid import UUID, uuid4
+
+import msgspec
+import pydantic
+import pytest
+
+import pynori
+from pynori import Formerly, Migration, Rename
+from pynori.documents.catalog import change_adding
+from pynori.documents.unique_rules import FieldReading, UniqueRule
+from pynori.errors import DuplicateValue, InvalidArgument
+from tests.api.value_worlds import check, value_indexes
+
+KEY = "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
+Level = IntEnum("Level", "LOW HIGH")
+# For each type, groups of JSON values that are equal within a group, and only there.
+GROUPS = {
+    int: ['5 5.0 "5" "+5" "0.5e1"', '1 true "yes"', '0 "-0" "Off"', '-10 "-1_0"', '"5x"', f'{10**30} "{10**30}"'],
+    float: ['0.1 0.10000000000000001 "0.1"', f'1e30 {10**30} "1e30"', "0.2"],
+    Decimal: ['1.5 1.50 "1.500" "15e-1"', "0.1", '0.10000000000000001 "0.10000000000000001"', f"1e30 {10**30}"],
+    UUID: [f'"{KEY}" "{KEY.upper()}" "{UUID(KEY).hex}" "urn:uuid:{KEY}" "{{{KEY}}}"', f'"{KEY}0"', "5"],
+    date: ['"2026-03-01" "2026-03-01T00:00:00"', '"2026-03-02"', '"never"'],
+    datetime: ['"2026-03-01T10:00:00" "2026-03-01T10:00:00.000"', '"2026-03-01T10:00:00Z" "2026-03-01T12:00+02:00"'],
+    Level: ["1 1.0", "2"],
+    str | int: ["1 1.0", "true", '"1"', str(10**30), f"1e30 {int(1e30)}"],
+}
+
+
+def row_class(*fields):
+    return make_dataclass("Row", fields)
+
+
+def owner_after_put(db, id, json):
+    """Store a row without any class, and return the id of the document that has its value afterwards."""
+    try:
+        return db.put(id, f'{{"v":{json},"@metadata":{{"@collection":"{id.split("/")[0]}"}}}}'.encode()).id
+    except DuplicateValue as error:
+        return error.document_id
+
+
+def test_values_are_equal_if_the_type_reads_them_alike(tmp_path):
+    with pynori.open(tmp_path) as db:
+        for position, (kind, groups) in enumerate(GROUPS.items()):
+            rows = db.collection(row_class(("v", kind)), f"Rows{position}", unique=["v"])
+            for number, group in enumerate(groups):
+                id = f"{rows.name}/{number}-"
+                owners = {owner_after_put(db, f"{id}{n}", json) for n, json in enumerate(group.split())}
+                assert owners == {f"{id}0"}, (kind, group)
+    assert check(tmp_path) == []
+
+
+def test_a_default_and_a_former_name_bind_a_client_without_the_class(url):
+    with pynori.open(url) as db, pynori.open(url) as other:
+        db.collection(row_class(("v", Annotated[int, Formerly("old")], 7)), unique=["v"])
+        rows = other.collection("Rows")
+        seven, eight, *_ = rows.put_many([{}, {"old": 8}, {"v": None, "old": 8}, {"v": 9, "old": 8}])
+        for duplicate, owner in [({}, seven), ({"v": 7}, seven), ({"old": "7"}, seven), ({"v": 8}, eight)]:
+            with pytest.raises(DuplicateValue) as refusal:
+                rows.put(duplicate)
+            assert refusal.value.document_id == owner
+        assert rows.upsert({"v": 8, "n": 1}, on="v") == eight
+
+
+def test_a_nested_default_needs_its_object(memory):
+    maker = make_dataclass("Maker", [("code", str, "a")])
+    memory.collection(row_class(("maker", maker | None)), unique=["maker.code"])
+    rows = memory.collection("Rows")
+    rows.put_many([{}, {}, {"maker": None}, {"maker": None}, {"maker": {}}])
+    with pytest.raises(DuplicateValue):
+        rows.put({"maker": {"code": "a"}})
+
+
+@pytest.mark.parametrize("other", [("v", int, 2), ("v", str)])
+def test_a_class_that_disagrees_is_refused_until_the_rule_is_removed(memory, other):
+    memory.collection(row_class(("v", int, 1)), unique=["v"])
+    before = memory.backend.catalog()
+    with pytest.raises(InvalidArgument, match=r"delete_index\('Unique/Rows/v'\)"):
+        memory.collection(row_class(other), unique=["v"])
+    assert memory.backend.catalog() == before
+    memory.delete_index("Unique/Rows/v")
+    memory.collection(row_class(other), unique=["v"])
+    assert memory.backend.catalog().rules[0].readings != before.rules[0].readings
+
+
+def test_a_rule_keeps_its_meaning_if_documents_break_the_wider_one(memory):
+    rows = memory.collection("Rows", unique=["v"])
+    ids = rows.put_many([{"v": KEY}, {"v": KEY.upper()}])
+    row = row_class(("v", UUID))
+    with pytest.raises(DuplicateValue, match="cannot be declared"):
+        memory.collection(row, unique=["v"])
+    assert rows.duplicates() == []
+    assert memory.collection(row).duplicates(on="v") == [("Unique/Rows/v", ids)]
+
+
+def test_a_factory_gives_a_rule_no_default(memory):
+    memory.collection("Rows").put_many([{}, {}])
+    row = row_class(("v", UUID, field(default_factory=uuid4)))
+    assert memory.collection(row, unique=["v"]).put(row())
+    with pytest.raises(InvalidArgument, match="computes another value"):
+        memory.collection(row_class(("day", date, field(default_factory=date.today))), unique=["day"])
+
+
+def test_a_stored_value_that_a_validator_changes_is_refused_unless_the_rule_covers_that(memory):
+    user = pydantic.create_model("User", name=(Annotated[str, pydantic.AfterValidator(str.lower)], ...))
+    key = memory.collection("Users").put({"name": "ADA"})
+    with pytest.raises(DuplicateValue):
+        memory.collection(user, unique=[pynori.Unique("name", ignore_case=True)]).put(user(name="ada"))
+    with pytest.raises(InvalidArgument, match=f"computes another value than document '{key}'"):
+        memory.collection(user, unique=["name"])
+
+
+def test_an_omitted_default_that_only_some_classes_have_is_refused(memory):
+    door = msgspec.defstruct("Door", [("key", str, "a")], omit_defaults=True)
+    with pytest.raises(InvalidArgument, match="Remove omit_defaults"):
+        memory.collection(door | make_dataclass("Wall", ["height"]), "Parts", unique=["key"])
+
+
+def test_a_key_with_a_dot_can_be_unique_and_be_renamed(memory):
+    rows = memory.collection("Rows", unique=["customer.id"])
+    key = rows.put({"customer.id": 7, "weight": 5})
+    for duplicate in ({"customer.id": 7}, {"customer": {"id": 7}}):
+        with pytest.raises(DuplicateValue):
+            rows.put(duplicate)
+    assert rows.upsert({"customer.id": 7, "weight": 6}, on="customer.id") == key
+    kilograms = rows.fields["weight (kg.)"]
+    memory.collection("Rows", unique=[rows.fields.weight])
+    memory.migrate([Migration("kg", rows, Rename(rows.fields.weight, kilograms))])
+    assert rows[key] == {"customer.id": 7, "weight (kg.)": 6}
+    assert rows.upsert({"weight (kg.)": 6}, on=kilograms) == key and rows.duplicates(on=kilograms) == []
+    with pytest.raises(DuplicateValue):
+        rows.put({"weight": 6})
+
+
+@pytest.mark.parametrize(("kind", "default", "stored"), [(int, 3, "4"), (UUID, UUID(int=3), KEY.upper())])
+def test_the_index_of_a_rule_serves_the_finds_of_its_class(kind, default, stored):
+    row = pydantic.create_model("Row", v=(kind, default))
+    with pynori.open("mem://", scan_first=False) as db:
+        rows = db.collection(row, unique=["v"])
+        db.collection("Rows").put_many([{}, {"v": stored}])
+        for value in [default, kind(stored)] * 3:
+            assert rows.where(rows.fields.v == value).all() == [row(v=value)]
+        assert rows.where(rows.fields.v.is_in([default, kind(stored)])).count() == 2
+        assert [bool(index.rule_id) for index in value_indexes(db).stored()] == [True]
+
+
+@pytest.mark.parametrize(
+    "readings", [[FieldReading(default="[1]")], [FieldReading(other_paths=((),))], [FieldReading()] * 2]
+)
+def test_a_malformed_reading_is_refused(memory, readings):
+    with pytest.raises(InvalidArgument):
+        memory.backend.change_catalog(change_adding(UniqueRule("Rows", (("v",),), readings=tuple(readings))))
