@@ -811,7 +811,7 @@ def collection_of(
         listed = [indexes] if isinstance(indexes, str) else indexes
         database.note_declarations([index_of(made.documents, entry) for entry in listed])
     if unique:
-        entries = [unique] if isinstance(unique, str) or not isinstance(unique, Sequence) else unique
+        entries = [unique] if isinstance(unique, str | Unique) else unique
         rules = [rule_of(made.documents, entry) for entry in entries]
         made._declared_rules = rules
         database.declaring_models.update({rule: made.model for rule in rules if rule.is_interpreted})

@@ -36,6 +36,8 @@ _IGNORE_CASE: Final = ".ignore-case"  # ends the name of such a rule
 class UnfitRule(InvalidArgument):
     """A class reads a unique field in another way than the stored rule does, or than any rule could."""
 
+    code = "unfit_rule"
+
 
 class FieldType(StrEnum):
     """The type to which a rule converts the stored values of a field."""

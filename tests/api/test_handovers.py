@@ -18,6 +18,7 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
 from pynori.embed.dumps import import_into_folder
 from pynori.runtime.time.clock import SystemClock
+from tests.api.rules import with_forced_rules
 from tests.waiting import wait_until
 
 OF_REVISION = {"@change-vector": f"Z:1-{'A' * 22}", "@last-modified": "2020-01-01T00:00:00.0000000Z"}
@@ -202,7 +203,7 @@ def test_a_revert_undoes_swaps(server, url):
 def test_incremental_backups_and_copies_keep_swaps_and_earlier_duplicates(folder, tmp_path):
     with pynori.open(folder) as db:
         db.collection("Rows").put_many([{"a": 1}] * 2)
-        db.collection("Rows", unique=["a"])
+        with_forced_rules(db, "Rows", unique=["a"])
         db.backup(tmp_path / "backups")
         for number, value in [(1, None), (2, 1), (1, 2)]:
             db.update(f"seats/{number}", a=value)

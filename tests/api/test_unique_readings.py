@@ -156,3 +156,21 @@ def test_the_index_of_a_rule_serves_the_finds_of_its_class(kind, default, stored
 def test_a_malformed_reading_is_refused(memory, readings):
     with pytest.raises(InvalidArgument):
         memory.backend.change_catalog(change_adding(UniqueRule("Rows", (("v",),), readings=tuple(readings))))
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "stored", "value"),
+    [
+        (UUID, None, {"old": KEY.upper()}, UUID(KEY)),
+        (Decimal, None, {"v": "1.50"}, Decimal("1.5")),
+        (date, None, {"old": "2026-03-01"}, date(2026, 3, 1)),
+        (bool, True, {}, True),
+        (bool, True, {"old": 0}, False),
+    ],
+)
+def test_an_upsert_that_the_writer_declines_finds_the_owner(memory, monkeypatch, kind, default, stored, value):
+    row = row_class(("id", str), ("v", Annotated[kind | None, Formerly("old")], default))
+    rows = memory.collection(row, unique=["v"])
+    owner, other = memory.collection("Rows").put_many([stored, {"v": None}])
+    monkeypatch.setattr(memory.backend, "upsert", lambda request: None)
+    assert rows.upsert(row(other, value), on="v") == owner

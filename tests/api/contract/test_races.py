@@ -9,6 +9,7 @@ import pytest
 
 import pynori
 from pynori import errors
+from tests.api.rules import with_forced_rules
 
 pytestmark = pytest.mark.usefixtures("late_first_sweep")
 
@@ -207,7 +208,7 @@ def test_a_batch_takes_the_values_of_many_expired_documents_or_of_none(db: pynor
 
 def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_renewed(db: pynori.Database) -> None:
     ids = [db.collection("Users").put({"email": "a"}, ttl=3_600) for _ in range(2)]
-    users = db.collection("Users", unique=["email"])
+    users = with_forced_rules(db, "Users", unique=["email"])
 
     def renew(user):
         user.metadata["@expires"] = "2099-01-01T00:00:00.0000000Z"
