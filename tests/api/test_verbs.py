@@ -125,7 +125,8 @@ def test_a_killed_copy_leaves_no_database(tmp_path: Path, url: str, is_served: b
 
 def configurations_of(place: Path | str) -> dict[str, object]:
     with pynori.open(place) as db:
-        return {field: db.backend.operations.configuration(field) for field in CONFIGURATIONS}
+        fields = (field for field in CONFIGURATIONS if field != "Catalog")
+        return {field: db.backend.operations.configuration(field) for field in fields} | {"Catalog": db.catalog()}
 
 
 def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> None:
