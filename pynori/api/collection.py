@@ -97,7 +97,7 @@ class Collection[T]:
 
     def __reduce__(self) -> tuple[Any, ...]:
         kind = self.model.kind if self.model.shapes else dict
-        return collection_of, (self._database, kind, self.name)
+        return collection_of, (self._database, kind, self.name, (), (), self.model.declared_base)
 
     def id_of(self, key: Key) -> str:
         """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""
@@ -800,16 +800,23 @@ def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], obj
 
 
 def collection_of(
-    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = (), indexes: IndexedFields = ()
+    database: Connected,
+    kind: Any,
+    name: str | None = None,
+    unique: UniqueFields = (),
+    indexes: IndexedFields = (),
+    base: type[Any] | None = None,
 ) -> Collection[Any]:
     """Build a collection and record its declarations. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
+        if base is not None:
+            raise InvalidArgument(f"base= needs a class, as in collection(Admin, {kind!r}, base=User)")
         made = Collection(database, str.__str__(kind), DICTS)
     else:
         model = model_of(kind)
-        made = Collection(database, name or model.collection or "", model)
+        made = Collection(database, name or model.collection or "", database.classes.model_in(model, name, base))
     if indexes:
         listed = [indexes] if isinstance(indexes, str) else indexes
         database.note_declarations([index_of(made.documents, entry) for entry in listed])

@@ -232,9 +232,10 @@ class Session:
         return value
 
     def _collection(self, kind: Kind) -> Documents[Any]:
-        collection = kind if isinstance(kind, Collection) else collection_of(self._database, kind)
-        if not isinstance(kind, (Collection, str)):
-            self._database.bindings.warn_if_bound_elsewhere(collection.name)
+        if isinstance(kind, Collection):
+            return kind.documents.with_expiries(self._expiries)
+        name = None if isinstance(kind, str) else self._database.classes.homes.name_of(kind)
+        collection = collection_of(self._database, kind, name)
         return collection.documents.with_expiries(self._expiries)
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
@@ -383,6 +384,8 @@ class Session:
             self._guard(answer)
             query_results = Results(answer, partial(self._found, collection), collection.model.kind, event.text)
             query_results.read_related = self._related
+            query_results.model = collection.model
+            query_results.homes = self._database.classes.homes
             if guards is not None:
                 guards.guard_total_at_use(request, answer, query_results)
             iter(query_results)  # Build the objects now, so that the session tracks them.
