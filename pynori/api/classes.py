@@ -10,11 +10,12 @@ Opening a collection sends no request. `CollectionModel` asks this module at its
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterable
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Literal, Protocol
 
 from pynori.api import queries
+from pynori.api.backend import Backend
 from pynori.api.collection_model import OWN, UNKNOWN, CollectionModel, Unmarked
 from pynori.api.homes import Homes
 from pynori.api.inline import require_thread
@@ -24,27 +25,32 @@ from pynori.api.mapping.relatives import ancestors_of, is_view_of
 from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.models import ClassModel, Model
 from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.options import Options
 from pynori.api.results import fresh_answer
 from pynori.api.values import registered
 from pynori.documents.catalog import BaseClass, Bases, CatalogChange
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
 from pynori.runtime.threadsafe.cache import LruCache
 
-if TYPE_CHECKING:
-    from pynori.api.connected import Connected
+
+class Handle(Protocol):
+    """The part of `Connected` that this module needs."""
+
+    backend: Backend
+    options: Options
 
 
 class Classes:
     """The classes that one handle uses. It does not keep the database open."""
 
-    def __init__(self, database: Connected) -> None:
+    def __init__(self, database: Handle) -> None:
         self._connected = weakref.ref(database)
         self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
         self._recorded: LruCache[str, Bases] = LruCache(NAMES_CACHED)  # by the folded name; none is empty
         self.homes = Homes(self._has_documents)
 
     @property
-    def _database(self) -> Connected:
+    def _database(self) -> Handle:
         if (database := self._connected()) is None:
             raise DatabaseClosed("the database is closed")
         return database
@@ -86,13 +92,24 @@ class Classes:
         unmarked = _unmarked_under(model, bases) or self._unrecorded(model, stores)
         if not stores or not unmarked.is_own or len(model.shapes) > 1:
             return unmarked
-        if (own := _base_class(model.shapes[0])) not in bases.classes:
-            others = tuple(base for base in bases.classes if (base.name, base.module) != (own.name, own.module))
-            source = "assumed" if not bases.classes and self._has_documents(model.name) else bases.source
-            self._try_to_record(model.name, Bases((*others, own), source), bases)
-            if not bases.classes and _has_relatives(model):  # One of them may have been faster.
-                return _unmarked_under(model, self._look_up(model.name)) or OWN
+        if (own := _base_class(model.shapes[0])) in bases.classes:
+            return OWN
+        if not bases.classes:
+            return self._record_first(model, own)
+        others = tuple(base for base in bases.classes if (base.name, base.module) != (own.name, own.module))
+        with _best_effort():
+            self._record(model.name, Bases((*others, own), bases.source), bases)
         return OWN
+
+    def _record_first(self, model: CollectionModel[Any], own: BaseClass) -> Unmarked:
+        with _best_effort():
+            source: Literal["assumed", "written"] = "assumed" if self._has_documents(model.name) else "written"
+            self._record(model.name, Bases((own,), source), Bases())
+            for other in self._models_of(model.name):
+                other.reset(other.declared_base)
+        if not _has_relatives(model):
+            return OWN
+        return _unmarked_under(model, self._look_up(model.name)) or OWN  # A relative may have been faster.
 
     def _declare(self, collection: str, base: type, stored: Bases) -> Bases:
         """Record the argument `base`, and return what holds. A base that is declared already keeps its other names."""
@@ -100,14 +117,18 @@ class Classes:
         assert shape is not None
         declared = Bases((_base_class(shape),), "declared")
         if stored.source != "declared" or not _is_among(shape, (other.name for other in stored.classes)):
-            self._try_to_record(collection, declared, stored)
+            with _best_effort():
+                self._record(collection, declared, stored)
         return declared
 
     def _unrecorded(self, model: CollectionModel[Any], stores: bool) -> Unmarked:
         """Decide for a class of which the catalog has no relative, as in a collection of an earlier release."""
-        ancestors = ancestors_of(model.shapes)
-        if not ancestors or folded(model.name) == folded(model.collection or ""):
+        if folded(model.name) == folded(model.collection or ""):
             return OWN
+        if not (ancestors := ancestors_of(model.shapes)):
+            is_member = stores and len(model.shapes) == 1 and bool(model.relatives())  # of a union
+            is_shared = is_member and self._has_documents(model.name) and self._has_marks(model.name)
+            return Unmarked() if is_shared else OWN
         classes = {shape.of for shape in ancestors}
         opened = [other for other in self._models_of(model.name) if other.kind in classes]
         if not self._has_documents(model.name):
@@ -118,7 +139,7 @@ class Classes:
             opened[0].prepare_to_store()
             return _unmarked_under(model, self._look_up(model.name)) or UNKNOWN
         has_name_of_ancestor = any(folded(plural(kind.__name__)) == folded(model.name) for kind in classes)
-        is_shared = opened or has_name_of_ancestor or (len(model.shapes) == 1 and self._has_marks(model.name))
+        is_shared = bool(opened) or has_name_of_ancestor or (len(model.shapes) == 1 and self._has_marks(model.name))
         return UNKNOWN if is_shared else OWN
 
     def _look_up(self, collection: str) -> Bases:
@@ -128,14 +149,8 @@ class Classes:
                 self._recorded.put(folded(collection), bases)
         return bases
 
-    def _try_to_record(self, collection: str, bases: Bases, replaced: Bases) -> None:
-        """A reader, the folder of a stopped server and a cluster without a majority go on without the record."""
-        try:
-            self._database.backend.change_catalog(CatalogChange(collection, bases=bases, replaced_bases=replaced))
-        except OperationCanceled:
-            raise
-        except PynoriError:
-            return
+    def _record(self, collection: str, bases: Bases, replaced: Bases) -> None:
+        self._database.backend.change_catalog(CatalogChange(collection, bases=bases, replaced_bases=replaced))
         self._recorded.pop(folded(collection))
 
     def _has_documents(self, collection: str) -> bool:
@@ -147,6 +162,17 @@ class Classes:
         database = self._database
         request = queries.request(queries.over(collection, f"exists('{CLASS}')"), {}, database.options, 1)
         return bool(fresh_answer(database.backend.ask([request])[0], database.options).results)
+
+
+@contextmanager
+def _best_effort() -> Iterator[None]:
+    """A reader, the folder of a stopped server and a cluster without a majority go on without the record."""
+    try:
+        yield
+    except OperationCanceled:
+        raise
+    except PynoriError:
+        return
 
 
 def _unmarked_under(model: CollectionModel[Any], bases: Bases) -> Unmarked | None:

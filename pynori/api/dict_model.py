@@ -53,6 +53,9 @@ class Model[T]:
         collection belongs to another class of the same name.
         """
 
+    def prepare_to_store(self) -> None:
+        """As `prepare` for a write, but also record the class if it is a base class. `members` calls this."""
+
     @property
     def owns_unmarked(self) -> bool:
         """Whether the documents without a mark are objects of the class itself."""

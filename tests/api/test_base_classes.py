@@ -146,6 +146,19 @@ def test_a_class_that_joins_a_union_keeps_its_documents(db):
     assert entries.query("cents = 3").to_arrow()["cents"].to_pylist() == [3]
 
 
+def test_a_put_through_one_member_of_a_union_keeps_its_mark(memory):
+    entries = memory.collection(Credit | Debit, "Entries")
+    key = entries.put(Debit(1))
+    memory.collection(Debit, "Entries").put(Debit(2), id=key)
+    assert entries[key] == Debit(2)
+
+
+def test_an_open_union_learns_the_base_from_the_first_put(memory):
+    entries = memory.collection(Credit | Debit, "Entries")
+    assert entries.where().count() == 0
+    assert entries[memory.collection(Debit, "Entries").put(Debit(1))] == Debit(1)
+
+
 def test_a_union_does_not_guess_the_class_of_an_old_document(memory):
     key = memory.collection("Entries").put({"cents": 1})
     with pytest.raises(DocumentDoesNotFit, match="base="):
