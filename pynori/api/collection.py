@@ -97,7 +97,8 @@ class Collection[T]:
 
     def __reduce__(self) -> tuple[Any, ...]:
         kind = self.model.kind if self.model.shapes else dict
-        return collection_of, (self._database, kind, self.name, (), (), self.model.declared_base)
+        name = self.name if self.model.is_named else None
+        return collection_of, (self._database, kind, name, (), (), self.model.declared_base)
 
     def id_of(self, key: Key) -> str:
         """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""

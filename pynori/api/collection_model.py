@@ -41,7 +41,7 @@ class CollectionModel[T](ClassModel[T]):
     ) -> None:
         vars(self).update(vars(plain))
         self.name = name
-        self.is_named = False  # The program has named the collection.
+        self.is_named = False
         self._plain = plain
         self._find_unmarked = find_unmarked
         self.reset(None)

@@ -42,6 +42,7 @@ class Model[T]:
     shapes: tuple[Shape, ...] = ()  # of the class, or of the members of a union
     collection: str | None = None  # where its objects go unless the caller says otherwise
     declared_base: type | None = None  # the argument `base` of `Database.collection`
+    is_named = True  # False if only the name of its class has led to its collection.
     is_passive = True  # Whether all of its classes are passive.
     id_attribute: str | None = None  # The string field that receives the id of the document.
     has_id = True  # a value may carry its id

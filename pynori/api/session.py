@@ -36,6 +36,7 @@ from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.inline import NeedsThread, run_inline
 from pynori.api.keys import Key, are_same_ids, collision, is_key_of, is_same_id, number_taken
+from pynori.api.models import model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
@@ -427,7 +428,8 @@ class Session:
 
     def _related(self, kind: type[Any], stored: Stored) -> Any:
         name = stored.collection
-        collection = collection_of(self._database, kind, name) if kind not in (dict, Document) else name
+        given_name = None if name == model_of(kind).collection else name
+        collection = collection_of(self._database, kind, given_name) if kind not in (dict, Document) else name
         return self._object_at(self._collection(collection), folded(stored.id))
 
     def _later(self, question: Question) -> Callable[[], Response]:
