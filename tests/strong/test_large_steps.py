@@ -54,7 +54,7 @@ def test_a_document_that_is_too_large_to_expire_holds_up_no_other(tmp_path, monk
         refusals = [LimitExceeded("too large")]
 
         def refusing_submit(batch, skips_validation=False):
-            if skips_validation and refusals:
+            if refusals:
                 raise refusals.pop()
             return submit(batch, skips_validation)
 
