@@ -591,6 +591,7 @@ class Database(Closing):
 
         An automatic index is rebuilt by the next query that needs it.
         """
+        self.connected.declare()  # With asyncio, an earlier declaration may be pending.
         if not remove_declaration(self.backend, name):
             self.backend.delete_index(name)
 

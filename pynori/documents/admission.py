@@ -225,9 +225,13 @@ class WriteAdmission:
         return self.submit_with_precedence(batch, is_accepted, skips_validation)
 
     def submit_after_reads(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
-        """Write a batch of deletions ahead of transactions, but after the reads that have precedence over it."""
+        """Write a batch of deletions ahead of transactions, but after the reads that have precedence over it.
+
+        While a transaction has precedence, such a read may itself wait for that, whose own reads wait for this batch.
+        """
         submit = partial(self.submit_with_precedence, batch, skips_validation=True)
-        if self._precedence.entries and (entry := self._precedence.enter_if_blocked(batch, only_by_reads=True)):
+        may_wait = self._precedence.entries and not self._precedence.has_attempts()
+        if may_wait and (entry := self._precedence.enter_if_blocked(batch, only_by_reads=True)):
             return self._submit_behind(entry, submit)
         return submit()
 

@@ -20,7 +20,7 @@ async def try_batch(database: Database, batch: Batch, released_lock: bytes = b""
     `released_lock` names the lock that the batch itself has in a shard, and `claims` are as for `copy_batch`.
     """
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
-    if released_lock:
+    if released_lock or claims:
         batch = copy_batch(batch, released_lock, claims)
     last_position = len(batch) - 1
     try:

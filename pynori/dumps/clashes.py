@@ -3,6 +3,7 @@
 A *clash* is an element of the dump for which the database has something else: another document under the same id,
 another value of a counter, another definition of an index, and so on. What is equal is no clash, so an interrupted
 import can be repeated. A new rule that would remove the database's own data is a clash too (`removals.py`).
+So is a new unique rule for a collection with own documents.
 An element that cannot be read is none either, since the import leaves it out.
 
 The same pass counts the stored documents that came from this dump, to tell whether the database has any others.
@@ -16,9 +17,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from pynori_core.documents import key_of
+from pynori_core.documents import DocumentSnapshot, StreamItem, key_of
 
 from pynori import limits
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.counters import Counter
 from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
@@ -49,6 +51,7 @@ from pynori.dumps.writes import Writes
 from pynori.errors import BadRequest, Conflict, InvalidArgument, with_our_errors
 from pynori.importer.contents import is_same_document
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
+from pynori.parts.catalog import catalog_of
 from pynori.text.filters import lower
 
 DOCUMENTS = "documents"
@@ -56,6 +59,7 @@ EXTENSIONS = "counters or time series"
 VALUES = "compare-exchange values"
 DEFINITIONS = "definitions"
 REMOVALS = "new rules that would remove its own data"
+UNCHECKED = "new unique rules, which its own documents may break unless `unique=` has declared them first"
 
 
 class ClashSearch:
@@ -78,6 +82,7 @@ class ClashSearch:
         self._spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump is skipped
         self._indexes: dict[str, dict[str, Any]] = {}  # by name
         self._removals: list[Removal] = []
+        self._record: dict[str, Any] = {}
         self._imported_ids: set[int] = set()  # the `id_digest` of each document that may have come from this dump
 
     def run(self) -> None:
@@ -105,7 +110,9 @@ class ClashSearch:
                         if check is not None and (section in ("Docs", "Results") or not self._options.replaces):
                             check(text)
         self._check_indexes()
-        self._check_removals()
+        self._check_unique_rules()
+        for removal in self._removals:
+            self._check_own_data(REMOVALS, removal)
         self._refuse()
 
     def _refuse(self) -> None:
@@ -267,7 +274,8 @@ class ClashSearch:
             self._add(VALUES, f"'{value.key}'")
 
     def _check_record(self, text: bytes) -> None:
-        for name, value in decoded(text, dict[str, Any]).items():
+        self._record |= (record := decoded(text, dict[str, Any]))
+        for name, value in record.items():
             if name not in BOOKKEEPING and self._options.has_record_part(option_of(name)) and is_set(name, value):
                 with suppress(BadRequest):
                     for rule in self._on_loop(partial(self._target.replaced_rules, name, value)):
@@ -275,15 +283,24 @@ class ClashSearch:
                     if self._has_documents and self._options.is_admin:
                         self._removals += new_removals(name, self._on_loop(self._target.stored_record).get(name), value)
 
-    def _check_removals(self) -> None:
-        for removal in self._removals:
-            if self._database.neighbours is None:
-                if (id := own_example(self._database, removal, self._imported_ids)) is not None:
-                    self._add(REMOVALS, f"{removal.name}, for '{id}'")
-                continue
-            exempt_count = self.imported_count if removal.kind is None else 0
-            if self._on_loop(partial(count_documents, self._database)) > exempt_count:
-                self._add(REMOVALS, removal.name)
+    def _check_unique_rules(self) -> None:
+        if not (self._has_documents and self._options.is_admin):
+            return
+        stored = catalog_of(self._on_loop(self._target.stored_record))
+        with suppress(BadRequest):
+            for rule in catalog_of({CATALOG: self._record.get(CATALOG), "Indexes": self._indexes}).rules:
+                if not stored.entry(rule.collection).has(rule):
+                    self._check_own_data(UNCHECKED, Removal(f"'{rule.name}'", None, partial(_is_in, rule.collection)))
+
+    def _check_own_data(self, kind: str, rule: Removal) -> None:
+        """Add a clash if a new rule governs some of the database's own data. With shards, any such data counts."""
+        if self._database.neighbours is None:
+            if (id := own_example(self._database, rule, self._imported_ids)) is not None:
+                self._add(kind, f"{rule.name}, for '{id}'")
+            return
+        exempt_count = self.imported_count if rule.kind is None else 0
+        if self._on_loop(partial(count_documents, self._database)) > exempt_count:
+            self._add(kind, rule.name)
 
     def _check_subscription(self, text: bytes) -> None:
         state = decoded(text, dict[str, Any])
@@ -312,6 +329,10 @@ class ClashSearch:
             with suppress(BadRequest):
                 if self._on_loop(partial(differs, without_analyzers(json) if self._options.remove_analyzers else json)):
                     self._add(DEFINITIONS, f"the index '{name}'")
+
+
+def _is_in(collection: str, snapshot: DocumentSnapshot, row: StreamItem) -> bool:
+    return key_of(row.collection) == key_of(collection)
 
 
 def is_equal_document(stored: bytes, imported: bytes, metadata: Metadata, options: DumpOptions) -> bool:

@@ -20,12 +20,16 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.expiry import Spares
 from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule, deleter_of
-from pynori.errors import InvalidArgument, PynoriError, from_engine
+from pynori.errors import InvalidArgument, PynoriError, Unavailable, from_engine
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
+from pynori.runtime.time.clock_watch import NOT_COMPARED, ClockWatch
 
 DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
+
+_COMPARISON_WAIT_MS = 5_000
+_COMPARISON_POLL_MS = 50
 
 
 def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -89,7 +93,10 @@ class TimeRules(Part):
 
     async def settle(self, is_locked: Spares | None = None, waits_for_reads: bool = True) -> None:
         """Delete the documents that have expired by now. A caller that may hold locks waits for no locked one."""
-        now = self._tasks.host.clock_watch.trusted_now()
+        watch = self._tasks.host.clock_watch
+        if watch.doubt() == NOT_COMPARED:
+            await _wait_for_comparison(watch)
+        now = watch.trusted_now()
         admission = self._database.admission
         submit = admission.submit_after_reads if waits_for_reads else admission.submit_with_precedence
         deleter = deleter_of(self._database, submit, self._note_expired)
@@ -103,6 +110,15 @@ class TimeRules(Part):
         if self._tasks.host.has_majority():
             with suppress(PynoriError):  # The call may not need a majority.
                 await self._tasks.host.expired(documents)
+
+
+async def _wait_for_comparison(watch: ClockWatch) -> None:
+    """Give a node that has just started the time to hear the clocks of the others. Raises Unavailable."""
+    for _ in range(_COMPARISON_WAIT_MS // _COMPARISON_POLL_MS):
+        await asyncio.sleep(_COMPARISON_POLL_MS / 1_000)
+        if watch.doubt() != NOT_COMPARED:
+            return
+    raise Unavailable(f"documents may have expired, but {NOT_COMPARED}. Start a majority of the nodes.")
 
 
 class TtlSweep(Task):

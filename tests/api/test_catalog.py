@@ -101,3 +101,15 @@ def test_an_imported_rule_keeps_the_duplicates_that_it_had(tmp_path):
     command("import", tmp_path / "old.ravendbdump", "--folder", tmp_path / "new", "--create")
     with pynori.open(tmp_path / "new") as db:
         assert len(db.collection("Users", unique=["email"]).duplicates()) == 1
+
+
+def test_a_dump_puts_no_unchecked_rule_over_the_documents_of_its_target(tmp_path):
+    with pynori.open(tmp_path / "source") as source, pynori.open(tmp_path / "target") as target:
+        source.collection("Users", unique=["email"]).put({"email": "ada"}, id=1)
+        target.collection("Users").put({"email": "ada"}, id=2)
+    command("export", "--folder", tmp_path / "source", "--output", tmp_path / "users.ravendbdump")
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        command("import", tmp_path / "users.ravendbdump", "--folder", tmp_path / "target")
+    assert b"'Unique/Users/email', for 'users/2'" in refusal.value.stderr
+    with pynori.open(tmp_path / "target") as target:
+        assert (target.collections(), target.catalog()) == ({"Users": 1}, {})

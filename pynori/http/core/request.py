@@ -288,11 +288,17 @@ class Route:
         return await settle(run(request) if instance is None else rule(request, instance, run))
 
     def _must_settle(self, request: Request) -> bool:
-        """Return whether expired documents have to be deleted first: for Pynori's clients, and on a shard for all."""
-        if not (self.settles_expiry and (HELLO_NAME in request.fields or request.is_routed)):
+        """Return whether expired documents have to be deleted first.
+
+        That holds for Pynori's clients, on a shard for all, and for any write that may need their unique values.
+        """
+        is_for_all_calls = HELLO_NAME in request.fields or request.is_routed
+        if not (self.settles_expiry and (is_for_all_calls or self.permission is Permission.WRITE)):
             return False
         opened, _ = request.listener.server.databases.look_up(to_lower(request.database_name))
-        return opened is not None and opened.time_rules.is_due() and must_settle(request, opened.database)
+        if opened is None or not (is_for_all_calls or opened.database.unique_rules):
+            return False
+        return opened.time_rules.is_due() and must_settle(request, opened.database)
 
     async def _settle_and_handle(self, request: Request) -> Answer:
         await request.open_database().time_rules.settle()

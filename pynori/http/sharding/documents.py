@@ -52,7 +52,7 @@ def _serve_contents(opened: OpenDatabase, *arguments: Any) -> Any:
 
 
 def register(server: Server) -> None:
-    server.sharding.calls.register(collection_operations.CALL, _serve_contents)
+    server.sharding.calls.register(collection_operations.CALL, _serve_contents, settles=True)
     operations.register(server)
     server.sharding.calls.register(listings.CALL, listings.serve)
     server.sharding.calls.register(listings.CONFLICTS_CALL, listings.check_conflicts)

@@ -7,12 +7,13 @@ and results are therefore values that MessagePack can encode.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from pynori_core.documents import Batch, StoredDocument
+from pynori_core.writer import copy_batch, encode_claims
 
 from pynori import limits
 from pynori.documents.collection_names import FORMER_COLLECTIONS
@@ -20,7 +21,7 @@ from pynori.documents.database import Database
 from pynori.documents.revisions import members_of
 from pynori.documents.trial import try_batch
 from pynori.documents.unique_reports import first_duplicate
-from pynori.errors import ConcurrencyError, DuplicateValue, with_our_errors
+from pynori.errors import ConcurrencyError, DuplicateValue, UnclaimedValues, with_our_errors
 from pynori.parts.collections.site import ShardCall
 from pynori.text.filters import lower
 
@@ -94,6 +95,7 @@ class Contents:
             "page": self._page,
             "check rules": self._check_rules,
             "try moves": self._try_moves,
+            "try claims": self._try_claims,
         }
 
     def serve(self, name: str, *arguments: Any) -> Awaitable[Any]:
@@ -153,17 +155,31 @@ class Contents:
                     error.rule = rule.name
                     raise error
 
-    async def _try_moves(self, old_name: str, new_name: str, cursor: Sequence[Any], validates: bool) -> Cursor | None:
-        """Raise what the moves of a page would raise, and write nothing. Return where the next page begins."""
+    async def _try_moves(
+        self, old_name: str, new_name: str, cursor: Sequence[Any], validates: bool
+    ) -> tuple[Cursor | None, list[bytes]]:
+        """Raise what the moves of a page would raise, and write nothing.
+
+        Return where the next page begins, and the claims of the unique values that the moves would take in a shard.
+        """
+        claims: list[bytes] = []
         for _ in range(_TRIALS_MAX):
             page = await self._page(old_name, cursor, limits.BY_QUERY_BATCH, has_json=True)
             batch = await asyncio.to_thread(batch_of_moves, page.rows, new_name)
             if validates:
                 await self._database.admission.validate(batch)
             with suppress(ConcurrencyError):
-                await try_batch(self._database, batch)
+                try:
+                    await try_batch(self._database, copy_batch(batch))
+                except UnclaimedValues as error:
+                    claims = error.claims
+                    await try_batch(self._database, batch, claims=encode_claims(claims, ()))
                 break
-        return page.end if page.is_full else None
+        return page.end if page.is_full else None, claims
+
+    async def _try_claims(self, claims: Sequence[bytes]) -> None:
+        """Raise DuplicateValue if a document has a value that the moves of another shard would take."""
+        await try_batch(self._database, Batch(), claims=encode_claims((), claims))
 
 
 class Shard:
@@ -190,8 +206,12 @@ class Shard:
     async def check_rules(self, names: Sequence[str]) -> None:
         await self._call("check rules", names)
 
-    async def try_moves(self, old_name: str, new_name: str, validates: bool) -> None:
-        """Raise the error of the first move that the writer would refuse."""
+    async def try_moves(self, old_name: str, new_name: str, validates: bool) -> AsyncIterator[list[bytes]]:
+        """Raise the error of the first move that the writer would refuse. Yield the claims of each page."""
         cursor: Sequence[Any] | None = Cursor()
         while cursor is not None:
-            cursor = await self._call("try moves", old_name, new_name, cursor, validates)
+            cursor, claims = await self._call("try moves", old_name, new_name, cursor, validates)
+            yield claims
+
+    async def try_claims(self, claims: Sequence[bytes]) -> None:
+        await self._call("try claims", claims)

@@ -14,6 +14,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from hashlib import blake2b
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -218,16 +219,31 @@ class StageWork:
         meets_values = operation.is_merge and settings.has_rules(record, self._new_name)
         for shard in self._shards:
             await shard.check_rules(self._order.names)
-            if validates or meets_values or operation.lent_to_old:
-                try:
-                    await shard.try_moves(self._old_name, self._new_name, validates)
-                except DuplicateValue as error:
-                    error.args = (f"the collections cannot be merged: {error.message}",)
-                    raise
+        if validates or meets_values or operation.lent_to_old:
+            try:
+                await self._try_moves(validates)
+            except DuplicateValue as error:
+                error.args = (f"the collections cannot be merged: {error.message}",)
+                raise
         if not operation.is_merge:
             await self._copy_migrations()
         advanced = replace(operation, stage=Stage.WRITING)
         await self._advance(lambda record: (advanced, self._copies(record, operation.is_merge)))
+
+    async def _try_moves(self, validates: bool) -> None:
+        """A shard's writer sees only its own documents, so the values that it would take go to the others too."""
+        takers: dict[bytes, Shard] = {}  # by the digests of their claims
+        for shard in self._shards:
+            async for claims in shard.try_moves(self._old_name, self._new_name, validates):
+                digests = (blake2b(claim, digest_size=16).digest() for claim in claims)
+                if any(takers.setdefault(digest, shard) is not shard for digest in digests):
+                    raise DuplicateValue(
+                        f"documents of '{self._old_name}' share a value that is unique in '{self._new_name}'. "
+                        "List them with Collection.duplicates(on=...)."
+                    )
+                for other in self._shards:
+                    if claims and other is not shard:
+                        await other.try_claims(claims)
 
     async def _copy_migrations(self) -> None:
         collections = {lower(name) for shard in self._shards for name in (await shard.survey()).collections}

@@ -12,6 +12,7 @@ from typing import Any
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, RESTORED_AT, RESTORING_ON, Record
 from pynori.cluster.model.strong import normalize_setting
 from pynori.cluster.state.client_configuration import is_separator
+from pynori.documents import collection_operations
 from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
@@ -70,7 +71,8 @@ RECORD_TYPES = {
 
 def checked_record(given: Mapping[str, Any]) -> Record:
     """Validate the record of a new database, except for its tasks. A bad index raises CompilationError."""
-    record = _typed_record({field: value for field, value in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
+    own_fields = (RESTORING_ON, RESTORED_AT, collection_operations.FIELD)  # Only the server sets them.
+    record = _typed_record({field: value for field, value in given.items() if field not in own_fields})
     _refuse_missing_features(record)
     check_separator(record.get("Client") or {})
     if record.get("SchemaValidation") is not None:

@@ -152,6 +152,19 @@ def test_a_merge_stores_no_duplicate(db, ruled):
         new.put({"n": 1})
 
 
+@pytest.mark.parametrize("is_among_old", [False, True])
+def test_a_merge_finds_a_duplicate_wherever_its_documents_are(db, is_among_old):
+    old, new = db.collection("Old"), db.collection("New", unique=["n"])
+    old.put({"n": 1}, id="things/first")
+    new.put({"n": 2})
+    for number in range(4):  # so that some pair is on two shards
+        rival = (old if is_among_old else new).put({"n": 1}, id=f"things/{number}")
+        with pytest.raises(DuplicateValue):
+            old.rename("New", merge=True, full_ids=True)
+        assert (len(old), len(new)) == ((2, 1) if is_among_old else (1, 2))
+        db.delete(rival)
+
+
 def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     old = db.collection("Old")
     old.put_many([{"n": 1}, {"n": 1}])
