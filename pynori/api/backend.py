@@ -72,6 +72,7 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     keeps_collection: bool = False  # The caller has named no collection, so a stored document keeps its own.
     is_generated: bool = False  # The id was generated for this put, so no other client has it.
     only_collection: str | None = None  # A delete spares a document of another collection.
+    keeps_expiry: bool = False  # The body's expiry was only read. `Connected` resolves that (`kept_expiry.py`).
 
 
 def _size_of_id(id: str) -> int:
@@ -90,7 +91,7 @@ class Transaction:
     at the write. `guards` has the further conditions of a `Database.transaction`.
     """
 
-    __slots__ = ("_adding", "_native", "checks", "closed_message", "commands", "guards", "size_bytes")
+    __slots__ = ("_adding", "_native", "checks", "closed_message", "commands", "guards", "keeps_expiry", "size_bytes")
 
     def __init__(
         self,
@@ -102,6 +103,7 @@ class Transaction:
         self.commands: list[Command] = []
         self.checks = checks or {}
         self.guards = guards
+        self.keeps_expiry = False  # Some command does.
         self.size_bytes = 0
         self._native = self._new_native() if is_native else None
         self.closed_message = ""  # why further commands are refused, or "" while they are not
@@ -121,6 +123,7 @@ class Transaction:
             elif (size := _size_of_id(command.id)) > limits.ID_SIZE_BYTES_MAX:
                 raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
             self.commands.append(command)
+            self.keeps_expiry |= command.keeps_expiry
             self.size_bytes += len(command.body or b"") + len(command.id)
 
     @with_our_errors

@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, Self
 
+from msgspec.structs import replace
+
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.connected import Connected
 from pynori.api.document import in_collection, members_of
@@ -115,10 +117,10 @@ def put_command(id: str, value: Any, collection: str | None, expected: str | Non
     validated here, because it becomes part of a request's body.
     """
     id = id if type(id) is str else plain_id(id)
-    body, keeps_collection = encode_for(id, value, collection)
+    body, keeps_collection, keeps_expiry = encode_for(id, value, collection)
     if not is_native and isinstance(value, str | bytes | bytearray | memoryview):
         members_of(body)
-    return Command(id, body, expected, keeps_collection)
+    return Command(id, body, expected, keeps_collection, False, None, keeps_expiry)
 
 
 def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
@@ -149,7 +151,5 @@ def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Tr
                 if (collection := collections[key]) is not None:
                     body = in_collection(body, collection)
             collections[key] = None if body is None else metadata_of(body).collection or "@empty"
-        transaction.add(
-            Command(command.id, body, command.expected, False, command.is_generated, command.only_collection)
-        )
+        transaction.add(replace(command, body=body, keeps_collection=False))
     return transaction

@@ -520,9 +520,7 @@ class BulkPut:
                     if self._column in ID_COLUMNS and key == id:
                         members.pop(self._column, None)
                 is_new = key is None
-                command = Command(
-                    id, documents.body_for(None, members, id), "" if is_new else None, is_generated=is_new
-                )
+                command = documents.command_for(None, members, id, "" if is_new else None, is_new)
             if transaction.commands and transaction.size_bytes + len(command.body or b"") > backend.batch_size_bytes:
                 self._commit(transaction, values[len(self.ids) - stored_before :])
                 self._row = len(self.ids) + 1

@@ -311,7 +311,7 @@ class Collection[T]:
         if len(id) > _SAFE_ID_LENGTH and not is_possible_id(id):  # The key may still be short enough for a bare id.
             [id], checks = documents.places_of([key], reads_all=True)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-            command = Command(id, documents.body_for(value, members, id), expected)
+            command = documents.command_for(value, members, id, expected)
             try:
                 return self._database.write(Transaction([command], checks))[0].id
             except ConcurrencyError as error:
@@ -354,8 +354,8 @@ class Collection[T]:
                 if is_new and whole_id in batch.chosen_ids:
                     continue
                 batch.chosen_ids.add(whole_id)
-            body = self.documents.body_for(value, members, whole_id)
-            command = Command(whole_id, body, expected or "" if is_new else expected, False, is_new)
+            version = expected or "" if is_new else expected
+            command = self.documents.command_for(value, members, whole_id, version, is_new)
             if batch is not None:
                 batch.add(command, value, is_new and self.model.numbers_ids)
                 return whole_id

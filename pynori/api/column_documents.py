@@ -16,7 +16,7 @@ from pynori.api.column_rows import (
     time_text,
     versions_of,
 )
-from pynori.api.document import Document, decode
+from pynori.api.document import Document, decode, note_origin
 from pynori.documents.column_batches import Batch, Column, Tag
 
 
@@ -74,4 +74,6 @@ def _empty_documents(batch: Batch) -> Iterator[Document]:
         document.etag = 0
         document.last_modified = f"{time_text(seconds).decode()}.{fraction:07}Z"
         document.metadata = model.metadata.copy() if is_flat else Document.from_json(json).metadata
+        if "@expires" in model.metadata:
+            note_origin(document)
         yield document

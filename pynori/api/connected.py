@@ -245,9 +245,15 @@ class Connected(Locked):
         self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
             self.declare_for(transaction.commands)
+        if transaction.keeps_expiry:
+            from pynori.api.kept_expiry import write_keeping_expiry
+
+            return write_keeping_expiry(self.backend, transaction)
         return self.backend.write(transaction)
 
     def put(self, command: Command) -> Written:
+        if command.keeps_expiry:
+            return self.write(Transaction([command]))[0]
         stop_if_cancelled(begins_write=True)
         if running_transactions.get():
             self.refuse_in_transaction([command.id])

@@ -11,6 +11,7 @@ import math
 from collections.abc import Mapping
 from contextvars import ContextVar
 from datetime import timedelta
+from numbers import Real
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -83,8 +84,9 @@ class Document(_DecodedDict):
         metadata: The `@metadata` object. It is stored again when the document is put.
     """
 
-    __slots__ = ("change_vector", "collection", "etag", "id", "last_modified", "metadata")
+    __slots__ = ("_origin", "change_vector", "collection", "etag", "id", "last_modified", "metadata")
 
+    _origin: dict[str, Any]  # The result of `_origin_of`, if `_source` does not have it. It is usually not set.
     id: str
     change_vector: str
     collection: str
@@ -138,6 +140,12 @@ class Document(_DecodedDict):
     def note(self, written: Written) -> None:
         """Adopt the change vector, etag and time of the version that was just written."""
         self.change_vector, self.etag, self.last_modified = written.change_vector, written.etag, written.last_modified
+
+    def __getstate__(self) -> object:
+        state: Any = super().__getstate__()
+        if origin := _origin_of(self):
+            state[1]["_origin"] = origin
+        return state
 
     def __repr__(self) -> str:
         return f"Document({self.id!r}, {super().__repr__()})" if self.id else super().__repr__()
@@ -205,30 +213,67 @@ def set_ttl(metadata: dict[str, Any], ttl: timedelta | float | None) -> None:
     if ttl is None:
         return
     try:
-        due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=ttl))
+        if not isinstance(ttl, timedelta | Real) or isinstance(ttl, bool):
+            raise TypeError
+        # The sum fails for NumPy's timedelta64, which counts as an integer but may have any unit.
+        due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=float(ttl + 0.0)))
     except TypeError, ValueError, OverflowError:
         raise InvalidArgument(f"ttl must be a timedelta or seconds, before the year 10000, got {ttl!r}") from None
     metadata.update({"@expires": wire_time(due), "@ttl": True})
 
 
+def expiry_in(metadata: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: metadata[name] for name in EXPIRY if name in metadata}
+
+
+def note_origin(document: Document) -> None:
+    """Record that the present expiry of a document was read, if it was not decoded from its own JSON."""
+    document._origin = expiry_in(document.metadata) | {"@id": document.id, "@collection": document.collection}
+
+
+def _origin_of(document: Document) -> dict[str, Any]:
+    """Return the expiry with which a document was read, and its id and collection then. It is empty without one."""
+    source = getattr(document, "_source", b"")
+    stored = decode(members_of(source).get(METADATA, b"{}")) if b'"@expires"' in source else {}
+    if "@expires" not in stored:
+        return getattr(document, "_origin", {})
+    owner = {"@id": stored.get("@id", document.id), "@collection": stored.get("@collection", document.collection)}
+    return expiry_in(stored) | owner
+
+
+def has_assigned_expiry(document: Document) -> bool:
+    """Return whether the program has set, changed or removed the expiry of a document since it was read."""
+    origin = _origin_of(document)
+    if "@expires" not in origin:
+        return "@expires" in document.metadata
+    return expiry_in(origin) != expiry_in(document.metadata)
+
+
+def replacing_metadata(document: Document, replaced: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the metadata of a document that a function has returned in place of another, whose expiry stays."""
+    if has_assigned_expiry(document):
+        return document.metadata
+    return _without(document.metadata, EXPIRY) | expiry_in(replaced)
+
+
 def carried_metadata(document: Document) -> dict[str, Any]:
     """Return a copy of the metadata for a put. If its expiry is the one that was read, it notes whose that is."""
     metadata = dict(document.metadata)
-    if "@expires" not in metadata or not document.id:
-        return metadata
-    stored = decode(members_of(getattr(document, "_source", b"{}")).get(METADATA, b"{}"))
-    if not stored or stored.get("@expires") == metadata["@expires"]:
-        metadata[_EXPIRY_OWNER] = [stored.get("@id", document.id), stored.get("@collection", document.collection)]
+    if "@expires" in metadata and expiry_in(origin := _origin_of(document)) == expiry_in(metadata):
+        metadata[_EXPIRY_OWNER] = [origin["@id"], origin["@collection"]]
     return metadata
 
 
-def metadata_for(carried: dict[str, Any], id: str | None, collection: str | None) -> dict[str, Any]:
-    """Return what to store of `carried_metadata`. A copy does not expire with its original. None means the same."""
+def metadata_for(carried: dict[str, Any], id: str | None, collection: str | None) -> tuple[dict[str, Any], bool]:
+    """Return what to store of `carried_metadata`, and `Command.keeps_expiry`. None means the same id or collection.
+
+    A copy does not expire with its original.
+    """
     if _EXPIRY_OWNER not in carried:
-        return carried
+        return carried, False
     pairs = zip((id, collection), carried[_EXPIRY_OWNER], strict=True)
     is_copy = any(given is not None and folded(given) != folded(own) for given, own in pairs)
-    return _without(carried, (_EXPIRY_OWNER, *(EXPIRY if is_copy else ())))
+    return _without(carried, (_EXPIRY_OWNER, *(EXPIRY if is_copy else ()))), not is_copy
 
 
 def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:

@@ -18,7 +18,16 @@ from pynori.api import edits, keys, queries
 from pynori.api.backend import Command, Edited, Load
 from pynori.api.computed import are_plain
 from pynori.api.connected import Connected, running_transactions
-from pynori.api.document import METADATA, Document, Members, body_of, members_of, metadata_for, stored_members
+from pynori.api.document import (
+    METADATA,
+    Document,
+    Members,
+    body_of,
+    members_of,
+    metadata_for,
+    replacing_metadata,
+    stored_members,
+)
 from pynori.api.edit_types import NeedsClient
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
@@ -271,20 +280,24 @@ class Documents[T]:
 
     # ---- writes
 
-    def body_for(self, value: Any, members: Members | bytes, id: str) -> bytes:
-        """Return the JSON with which to store a value under an id, and call `note_id`.
+    def command_for(
+        self, value: Any, members: Members | bytes, id: str, expected: str | None = None, is_generated: bool = False
+    ) -> Command:
+        """Return the put that stores a value under an id, and call `note_id`.
 
         `members` is the result of `Model.members`, or the bytes from its fast path `Model.usual_text`.
         """
         if isinstance(members, bytes):
             if self.model.has_key_of(value, id, self.prefix):
-                return members[:-1] + self._ending
+                return Command(id, members[:-1] + self._ending, expected, False, is_generated)
             members = members_of(members)
         stop_if_cancelled(begins_write=False)
         self.note_id(value, members, id)
+        keeps_expiry = False
         if METADATA in members:
-            members = members | {METADATA: metadata_for(members[METADATA], id, self.name)}
-        return body_of(members, self.name)
+            metadata, keeps_expiry = metadata_for(members[METADATA], id, self.name)
+            members = members | {METADATA: metadata}
+        return Command(id, body_of(members, self.name), expected, False, is_generated, None, keeps_expiry)
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write an id into the field that a value and its `members` have for it, unless that names the id already."""
@@ -406,7 +419,9 @@ class Documents[T]:
             result = _result_of(change, value, model)
             members = model.with_changes(baseline, result, stored.id, is_new=result is not value)
             if isinstance(result, Document):
-                metadata = merged_members(metadata, metadata_before, _metadata_of(result))
+                replaced = value.metadata if isinstance(value, Document) else {}
+                after = replaced if result is value else replacing_metadata(result, replaced)
+                metadata = merged_members(metadata, metadata_before, members_of(to_json(after)))
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
         return body_of(members | {METADATA: metadata}, stored.collection)

@@ -23,6 +23,7 @@ from pynori.api.document import (
     body_of,
     carried_metadata,
     decode,
+    expiry_in,
     members_of,
     own_metadata,
     stored_members,
@@ -72,6 +73,8 @@ class Tracked:
         else:
             self.metadata = own_metadata(stored.json)
         self.is_generated = False
+        self._metadata_source = value if isinstance(value, Document) else None  # A later put may replace `value`.
+        self._has_kept_expiry = False  # The last save may have stored another expiry than that of `metadata`.
         self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
         self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
         self._parsed: Baseline | None = None
@@ -153,15 +156,19 @@ class Tracked:
     def _command(self) -> Command:
         model = self.collection.model
         if self._saved is None:
-            is_own = isinstance(self.value, Document) and self.metadata is self.value.metadata
-            carried = carried_metadata(self.value) if is_own else self.metadata
-            body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: carried}, self.id)
-            return Command(self.id, body, self.expected, is_generated=self.is_generated)
+            source = self._metadata_source
+            carried = (
+                carried_metadata(source) if source is not None and self.metadata is source.metadata else self.metadata
+            )
+            members = model.members(self.value) | {METADATA: carried}
+            return self.collection.command_for(self.value, members, self.id, self.expected, self.is_generated)
         members = self._members()
         metadata = self._stored_metadata
         if (metadata_now := msgspec.Raw(to_json(self.metadata))) != self._saved[METADATA]:
             metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
-        return Command(self.id, body_of(members | {METADATA: metadata}, self.collection.name), self.expected)
+        keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved[METADATA])) == expiry_in(self.metadata)
+        body = body_of(members | {METADATA: metadata}, self.collection.name)
+        return Command(self.id, body, self.expected, keeps_expiry=keeps_expiry)
 
     def _members(self) -> Members:
         """Return the properties to store for the object as it is now."""
@@ -227,6 +234,7 @@ class Tracked:
     def note_saved(self, written: Written, put: Put) -> None:
         assert put.command.body is not None
         self.expected = written.change_vector
+        self._has_kept_expiry = put.command.keeps_expiry
         self._note_version(put.command.body, put.state, put.layout)
         if isinstance(self.value, Document):
             self.value.note(written)

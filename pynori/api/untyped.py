@@ -51,11 +51,11 @@ def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview
     return encode_for(None, value, collection)[0]
 
 
-def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool]:
-    """Encode a value as `encode` does. Return its JSON, and whether neither the caller nor the value names a
-    collection.
+def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool, bool]:
+    """Encode a value as `encode` does. Return its JSON, and `keeps_collection` and `keeps_expiry` for its `Command`.
 
-    In that case, if an id is given, the collection is guessed from the value's class, or for a mapping from the id.
+    If an id is given and neither the caller nor the value names a collection, that is guessed from the value's class,
+    or for a mapping from the id.
     """
     if isinstance(value, _TEXTS):
         if collection is not None:
@@ -63,14 +63,15 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
                 'collection= cannot be used with a JSON string. Put it in the JSON: {"@metadata":{"@collection":"..."}}'
             )
         text = value if type(value) is bytes else value.encode() if isinstance(value, str) else bytes(value)
-        return text, text.rfind(b'"@collection"') < 0
+        return text, text.rfind(b'"@collection"') < 0, False
     try:
         is_mapping = isinstance(value, _MAPPINGS)
         body = dict(value if type(value) is dict else as_stored(value)) if is_mapping else _members_of_object(value)
         if body is None:
             raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
+        keeps_expiry = False
         if isinstance(value, Document) and value.metadata:
-            carried = metadata_for(carried_metadata(value), id, collection)
+            carried, keeps_expiry = metadata_for(carried_metadata(value), id, collection)
             body[METADATA] = {name: part for name, part in carried.items() if name not in OF_ONE_READ}
         metadata = body.get(METADATA) or {}
         is_unnamed = collection is None and "@collection" not in metadata
@@ -78,7 +79,7 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
             collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
         if collection is not None:
             body[METADATA] = {**metadata, "@collection": collection}
-        return encode_untyped(body), is_unnamed
+        return encode_untyped(body), is_unnamed, keeps_expiry
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
 

@@ -19,7 +19,7 @@ from uuid import UUID
 
 import msgspec
 
-from pynori.api.backend import Command, Transaction
+from pynori.api.backend import Transaction
 from pynori.api.document import Members, body_of, members_of
 from pynori.api.documents import Documents
 from pynori.api.keys import Key, bare_id_of, is_same_id
@@ -62,9 +62,12 @@ def upsert_in_database(
     if not is_possible_id(id):  # A put has the error for it.
         return None
     free_id = id if key is None else bare_id_of(documents.prefix, key)
-    body = documents.body_for(value, dict(members), id)
+    command = documents.command_for(value, dict(members), id)
+    if command.keeps_expiry:  # The body depends on the document that it replaces.
+        return None
+    assert command.body is not None
     id_field, kept_field = model.id_fields()
-    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(body), id, free_id, id_field, kept_field)
+    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(command.body), id, free_id, id_field, kept_field)
     upserted = None
     try:
         stop_if_cancelled(begins_write=True)
@@ -183,12 +186,11 @@ class Upsert:
         if self._lacks_number:  # An attempt to create a document may have left the number of another id here.
             members.pop(model.id_fields()[1], None)
         model.note_fixed_id(self._value, members, theirs)
-        body = self._documents.body_for(self._value, members, id)
         # The first try passes the version as a separate check, so that the write is also checked against other
         # documents, and notices duplicates from before the declaration. After a lost race, the command itself expects
         # the version. That skips the check if the unique values are unchanged, and is quick enough to get in between
         # frequent updates.
-        command = Command(id, body, version[id] if self._has_lost_race else None)
+        command = self._documents.command_for(self._value, members, id, version[id] if self._has_lost_race else None)
         try:
             return self._database.write(Transaction([command], {} if self._has_lost_race else version))[0].id
         except ConcurrencyError:

@@ -396,7 +396,9 @@ class WriteBack(BulkPut):
         members = dict(self._documents.model.members(self._new_rows.restore(values)))
         if self._id_column in ID_COLUMNS and key == id:
             members.pop(self._id_column, None)
-        return self._documents.body_for(None, members, id)
+        body = self._documents.command_for(None, members, id).body
+        assert body is not None
+        return body
 
     def _cells_to_write(self, key: Key, row: Row, target: RowTarget) -> Row:
         """Return the cells of a row that are to be written. Raises ConcurrencyError and InvalidArgument."""

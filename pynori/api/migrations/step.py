@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.api.document import METADATA, Document, body_of, own_metadata, set_ttl
+from pynori.api.document import METADATA, Document, body_of, has_assigned_expiry, own_metadata, set_ttl
 from pynori.api.keys import are_same_ids, collision
 from pynori.api.mapping.instances import mark_member
 from pynori.api.mapping.marks import CLASS
@@ -101,10 +101,14 @@ class MigrationStep:
         return copy.id
 
     def _inherits_expiry(self, value: object, id: str) -> bool:
-        """Return whether a value is a document with another id that still has its stored expiry time."""
+        """Return whether a value is a document with another id whose expiry time is the one that was read or stored."""
         if not isinstance(value, Document) or not value.id or folded(value.id) == folded(id):
             return False
-        stored = self._workspace.read(folded(value.id)) if "@expires" in value.metadata else None
+        if "@expires" not in value.metadata:
+            return False
+        if not has_assigned_expiry(value):
+            return True
+        stored = self._workspace.read(folded(value.id))
         return stored is not None and own_metadata(stored.json).get("@expires") == value.metadata["@expires"]
 
     def delete(self, id: str) -> None:

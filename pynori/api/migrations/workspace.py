@@ -18,7 +18,16 @@ from typing import Any, Final
 import msgspec
 
 from pynori.api.backend import Command, Transaction
-from pynori.api.document import METADATA, OF_ONE_READ, OWN_METADATA, Document, body_of, unwritable
+from pynori.api.document import (
+    METADATA,
+    OF_ONE_READ,
+    OWN_METADATA,
+    Document,
+    body_of,
+    note_origin,
+    replacing_metadata,
+    unwritable,
+)
 from pynori.api.mapping.instances import is_instance
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.migrations.class_marks import MarkWriter
@@ -311,6 +320,8 @@ def _open_copy(stored: Stored) -> Copy:
     document.change_vector = stored.change_vector
     document.etag = stored.etag
     document.last_modified = stored.last_modified
+    if "@expires" in metadata:
+        note_origin(document)
     fields[METADATA] = metadata
     return Copy(document.id, document.collection, document, to_json(fields))
 
@@ -367,4 +378,4 @@ def _adopt_result(document: Document, returned: Any, parts: list[Any], writer: M
     document.clear()
     document.update(fields)
     if isinstance(returned, Document) and returned.metadata:
-        document.metadata = returned.metadata
+        document.metadata = replacing_metadata(returned, document.metadata)
