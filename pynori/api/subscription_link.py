@@ -144,7 +144,7 @@ class Link:
         self._start = 0
         self._socket = backend.worker_socket(self._turn)
         header = {"DatabaseName": backend.name, "Operation": "Subscription", "OperationVersion": VERSION}
-        self._send(header | {"Identity": backend.identity()} if backend.is_remote else header)
+        self._send(header | {"Identity": backend.identity() if backend.is_remote else ""})
         if (response := self._next(math.inf)).status != "Ok":
             raise Forbidden(response.message or "the server has refused the worker")
         self._send(self._options)

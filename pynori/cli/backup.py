@@ -76,7 +76,7 @@ def back_up_folder(folder: str, order: BackupOrder) -> str:
     data = data_directory_of(resolve(folder))
     if data and not order.without_state and (key := key_of(data / "System")):
         order = replace(order, state_key=key.text())
-    with database_at(folder, only_reads=True) as database:
+    with database_at(folder, only_reads=True, is_backup=True) as database:
         assert isinstance(database.backend, Held | Joined)
         return database.backend.back_up(msgspec.json.encode(order))
 

@@ -35,7 +35,9 @@ CODES = {
 
 
 @contextmanager
-def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = False) -> Iterator[pynori.Database]:
+def database_at(
+    place: str, only_reads: bool = False, *, allow_partial: bool = False, is_backup: bool = False
+) -> Iterator[pynori.Database]:
     """Open a database that exists. `requiring_whole_database` says which folders are refused."""
     require_owner(Path(place))
     with ending_on_errors():
@@ -47,7 +49,7 @@ def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = F
                 cache="none",
                 topology_cache=False,
                 key=key,
-                read_only=only_reads and must_stay_unchanged(Path(place), key),
+                read_only=only_reads and must_stay_unchanged(Path(place), key, is_backup),
                 allow_partial=allow_partial,
                 **tls_keywords(),
             )
@@ -55,14 +57,21 @@ def database_at(place: str, only_reads: bool = False, *, allow_partial: bool = F
             yield opened
 
 
-def must_stay_unchanged(folder: Path, key: Key | None) -> bool:
-    """Return whether a command that only reads has to open a folder read-only: it is old, or a strong member."""
+def must_stay_unchanged(folder: Path, key: Key | None, is_backup: bool = False) -> bool:
+    """Return whether a command that only reads has to open a folder read-only.
+
+    That is so if the folder is old or a strong member, or if documents may expire in it. The last does not count for a
+    backup, which may have to record itself in the state of the folder's server.
+    """
     if not filesystem.is_file(folder / DATA_FILE):
         return False
+    from pynori.embed.expiry import may_expire
     from pynori.embed.store import is_member_folder
     from pynori.upgrade.documents import is_old_but_readable
 
-    return is_member_folder(folder, key) or is_old_but_readable(folder, key)
+    return (
+        is_member_folder(folder, key) or is_old_but_readable(folder, key) or (not is_backup and may_expire(folder, key))
+    )
 
 
 @contextmanager

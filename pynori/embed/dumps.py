@@ -27,6 +27,7 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
 from pynori.embed.configuration import read_configuration, save_configuration
 from pynori.embed.definitions import FolderDefinitions
+from pynori.embed.expiry import EmbeddedExpiry, has_expiration
 from pynori.embed.folder_files import data_directory_of
 from pynori.embed.folder_record import read_record
 from pynori.embed.store import bind_folder, open_store
@@ -51,7 +52,10 @@ Result = TypeVar("Result")
 
 
 class OpenFolder:
-    """A database on an event loop of its own. Its methods block, and raise PynoriError."""
+    """A database on an event loop of its own. Its methods block, and raise PynoriError.
+
+    It serves one command, so it deletes the expired documents once, when it is opened (`documents/EXPIRY.md`).
+    """
 
     def __init__(
         self,
@@ -69,6 +73,9 @@ class OpenFolder:
         self._definitions = FolderDefinitions(directory, self.database.id, key, read_only)
         if not read_only:
             self.on_loop(self._follow_configuration)
+        expiry = EmbeddedExpiry(self.database.store, self.database.name, self.database.execute, read_only)
+        expiry.documents.is_configured = has_expiration(directory, key)
+        expiry.settle()
 
     async def _open(self, directory: Path, create: bool, key: Key | None, read_only: bool) -> Database:
         store = open_store(directory, create, key, read_only)

@@ -8,17 +8,25 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from datetime import timedelta
-from typing import Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
+from pynori_core.base import EngineError
 from pynori_core.documents import Batch, DocumentStore, StoredDocument
 
 from pynori.api.inline import require_thread
 from pynori.documents.expiry import Deleter, Expiry
+from pynori.embed.folder_files import NODE_TAG
 from pynori.embed.steps import result_of
+from pynori.errors import PynoriError
 from pynori.runtime.scheduling import green
 from pynori.runtime.time.clock import MachineClock, SystemClock
 from pynori.runtime.time.clock_watch import ClockWatch
+
+if TYPE_CHECKING:
+    from pynori.security.keys import Key
 
 _PROGRAM_CLOCK: Final = SystemClock()
 _MACHINE_CLOCK: Final = MachineClock()
@@ -69,3 +77,22 @@ class EmbeddedExpiry:
 
     async def _write(self, batch: Batch) -> None:
         self._execute(batch)
+
+
+def has_expiration(directory: Path, key: Key | None) -> bool:
+    """Return whether the configuration of a folder enables expiration. Raises Corrupt or StorageFailed."""
+    from pynori.embed.configuration import read_configuration  # slow to import
+
+    configuration = read_configuration(directory, key).get("Expiration")
+    return isinstance(configuration, dict) and not configuration.get("Disabled")
+
+
+def may_expire(directory: Path, key: Key | None) -> bool:
+    """Return whether opening a folder for writing may delete documents. This changes no file."""
+    try:
+        with closing(DocumentStore.open(str(directory), NODE_TAG, key=key, read_only=True)) as store:
+            expiry = Expiry(store, directory.name)
+            expiry.is_configured = has_expiration(directory, key)
+            return expiry.is_possible()
+    except EngineError, PynoriError:  # It is in use, or the caller's own opening reports the error.
+        return False

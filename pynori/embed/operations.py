@@ -86,13 +86,19 @@ class HeldOperations:
         self._is_probed = folder is None
 
     @with_our_errors
+    def _settled_parts(self) -> EmbeddedParts:
+        """Return the parts once the expired documents are deleted. All work on their loop begins with this."""
+        parts = self._held.parts()
+        self._held.expiry.settle()
+        return parts
+
+    @with_our_errors
     def change_matching(self, query: bytes, patches: bool) -> int:
         from pynori.queries import by_query
         from pynori.queries.request import from_body
         from pynori.queries.threads import QueryThreads
 
-        self._held.expiry.settle()
-        queries, parts = self._held.loaded_queries(), self._held.parts()
+        queries, parts = self._held.loaded_queries(), self._settled_parts()
         request = replace(from_body(msgspec.json.decode(query), query), patches=patches)
 
         async def change() -> int:
@@ -109,17 +115,17 @@ class HeldOperations:
         from pynori.documents.collection_operations import read_order
 
         part = self.start_collection_operations()
-        return self._held.parts().on_loop(lambda: part.begin(read_order(order), is_by_admin=True))
+        return self._settled_parts().on_loop(lambda: part.begin(read_order(order), is_by_admin=True))
 
     def collection_progress(self, id: str) -> Progress:
         part = self.start_collection_operations()
-        return self._held.parts().on_loop(lambda: part.progress(id))
+        return self._settled_parts().on_loop(lambda: part.progress(id))
 
     def start_collection_operations(self) -> CollectionOperations:
         """Return the part that runs renames and drops. It resumes the unfinished ones when it starts."""
         from pynori.embed.collection_operations import part_of
 
-        indexes, parts = self._held.loaded_queries().indexes, self._held.parts()
+        indexes, parts = self._held.loaded_queries().indexes, self._settled_parts()
 
         async def start() -> CollectionOperations:
             return part_of(parts, indexes)
@@ -136,8 +142,7 @@ class HeldOperations:
     def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
         from pynori.documents.schema_report import SchemaScan
 
-        parts = self._held.parts()
-        self._held.expiry.settle()
+        parts = self._settled_parts()
         scan = SchemaScan(parts.database, order)
 
         async def run() -> dict[str, Any]:
@@ -160,11 +165,11 @@ class HeldOperations:
     # ---- subscriptions
 
     def subscriptions(self, name: str) -> list[dict[str, Any]]:
-        parts = self._held.parts()
+        parts = self._settled_parts()
         return parts.on_loop(lambda: parts.workers().statuses(name))
 
     def change_subscription(self, action: str, options: dict[str, Any]) -> None:
-        parts = self._held.parts()
+        parts = self._settled_parts()
         parts.on_loop(lambda: parts.workers().change(action, options))
 
     # ---- conflicts, which an imported dump or a server's folder may have
@@ -185,7 +190,7 @@ class HeldOperations:
     def index_state(self, name: str) -> dict[str, Any]:
         from pynori.indexes import statistics
 
-        indexes, parts = self._held.loaded_queries().indexes, self._held.parts()
+        indexes, parts = self._held.loaded_queries().indexes, self._settled_parts()
 
         async def read() -> dict[str, Any]:
             index = indexes.find(name)
@@ -196,7 +201,7 @@ class HeldOperations:
 
     def reset_index(self, name: str) -> None:
         indexes = self._held.loaded_queries().indexes
-        self._held.parts().on_loop(lambda: indexes.reset(name))
+        self._settled_parts().on_loop(lambda: indexes.reset(name))
 
     def check_model(self) -> None:
         """Rebuild the indexes that embed text if `embed` is a different model from the one that built them.
@@ -263,7 +268,7 @@ class HeldOperations:
         from pynori.documents.uploads import Uploads
 
         check_texts(id, name, content_type)
-        parts = self._held.parts()
+        parts = self._settled_parts()
         uploads = Uploads(parts.database.contents)
 
         async def store() -> None:
@@ -296,7 +301,7 @@ class HeldOperations:
     def delete_attachment(self, id: str, name: str) -> None:
         from pynori.documents.attachments import delete_attachment
 
-        self._held.parts()  # start the background parts, which delete contents that no attachment refers to
+        self._settled_parts()  # start the background parts, which delete contents that no attachment refers to
         self._extend(delete_attachment(id, name))
 
     # ---- revisions and time series

@@ -289,7 +289,7 @@ class EmbeddedParts:
                 self._record = record
 
             store = FolderStore(self._record.get(RECORD_FIELD, ()), save)
-            subscriptions = Subscriptions(self.database, self.parts.tasks, store)
+            subscriptions = Subscriptions(self.database, self.parts.tasks, store, self.parts.time_rules)
             store.on_change = subscriptions.changed
             self._workers = self.parts.add(FolderWorkers(subscriptions))
             self.parts.add(subscriptions).follow(self._record)

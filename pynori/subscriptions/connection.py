@@ -60,7 +60,7 @@ class Header(msgspec.Struct, rename="pascal"):
     operation: str
     database_name: str | None = None
     operation_version: int = 0
-    identity: str = ""  # of the database that a Python worker has opened
+    identity: str | None = None  # of the database that a Python worker has opened; "" for an embedded one
 
 
 class Options(msgspec.Struct, rename="pascal"):
@@ -125,7 +125,7 @@ class WorkerConnection(asyncio.Protocol):
         self.on_lost: Callable[[], None] = lambda: None
         self._admit_client, self._find = admit, find
         self._require_identity = require_identity
-        self._identity = ""
+        self._identity: str | None = None
         self._loop = asyncio.get_running_loop()
         self._received = b""
         self._arrived = asyncio.Event()
@@ -297,10 +297,11 @@ class WorkerConnection(asyncio.Protocol):
             connected_at=wire_time(subscriptions.now()),
             end=self._end,
             probe=self._probe,
+            settles_expiry=self._identity is not None,
         )
 
         def authorize() -> None:
-            self._require_identity(self._identity, subscriptions.database_name)
+            self._require_identity(self._identity or "", subscriptions.database_name)
             if (entry := subscriptions.entry_of(options.subscription_name)) is None:
                 return
             self._check_consumer(entry)

@@ -21,6 +21,7 @@ from pynori_core.documents import merge_vectors
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import OperationCanceled, PynoriError, SubscriptionInUse
+from pynori.parts.expiration import TimeRules
 from pynori.parts.runner import Host
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
@@ -53,6 +54,7 @@ class Worker:
     connected_at: str
     end: Callable[[PynoriError], None]  # tells the client why, and closes the connection
     probe: Callable[[], None]  # sends a heartbeat, which shows whether the client is still there
+    settles_expiry: bool = True  # It gets no expired document. RavenDB's clients may, until the next sweep.
     batch: Batch | None = None  # The batch that it has not yet acknowledged.
 
     def shown(self) -> dict[str, Any]:
@@ -83,6 +85,7 @@ class Feed:
         totals: Totals,
         feed_count: Callable[[], int],
         wait_for_members: WaitForMembers | None,
+        time_rules: TimeRules,
     ) -> None:
         self.entry = entry  # Kept up to date. A change of its `Version` ends the feed.
         self.workers: list[Worker] = []
@@ -90,6 +93,7 @@ class Feed:
         self._database, self._host, self._store, self._totals = database, host, store, totals
         self._feed_count = feed_count
         self._wait_for_members = wait_for_members
+        self._time_rules = time_rules
         etag, seen = Position.of(entry, database)
         self._free = [Range(etag, STREAM_END, seen)]  # in order
         self._reading = asyncio.Lock()
@@ -162,6 +166,8 @@ class Feed:
                     await self._wait_for_news()
                 elif self._database.read_barrier is not None:
                     await self._database.read_barrier()
+                if worker.settles_expiry and self._time_rules.is_due():
+                    await self._time_rules.settle()
                 batch = await self._read(worker)
             if batch.count:
                 await self._host.confirm_majority()

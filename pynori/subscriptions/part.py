@@ -37,6 +37,7 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.letters import to_lower
+from pynori.parts.expiration import TimeRules
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.scheduling.jobs import Job
@@ -89,8 +90,14 @@ class Subscriptions(Part):
     """The subscriptions of one database. Belongs to the database's event loop."""
 
     def __init__(
-        self, database: Database, tasks: TaskRunner, store: Store, wait_for_members: WaitForMembers | None = None
+        self,
+        database: Database,
+        tasks: TaskRunner,
+        store: Store,
+        time_rules: TimeRules | None = None,
+        wait_for_members: WaitForMembers | None = None,
     ) -> None:
+        self._time_rules = time_rules  # None if it only stores definitions, for an import.
         self._wait_for_members = wait_for_members
         self.database = database
         self.store = store
@@ -201,8 +208,16 @@ class Subscriptions(Part):
             totals = self._totals.setdefault(key, Totals())
             if not self._feeds:
                 self.database.listen(self._committed)
+            assert self._time_rules is not None
             feed = Feed(
-                entry, self.database, self.host, self.store, totals, self._feeds.__len__, self._wait_for_members
+                entry,
+                self.database,
+                self.host,
+                self.store,
+                totals,
+                self._feeds.__len__,
+                self._wait_for_members,
+                self._time_rules,
             )
             self._feeds[key] = feed
             self._followers.setdefault(collection, set()).add(feed)

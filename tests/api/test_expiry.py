@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import numpy as np
 import pytest
 from pynori_core.tools import check
 from pynori_core.values import due_documents
@@ -13,7 +14,7 @@ from pynori_core.values import due_documents
 import pynori
 from pynori.client.http import HttpClient
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.errors import ConcurrencyError
+from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.time.clock import SystemClock
 from tests.api.test_verbs import run
 from tests.waiting import wait_until
@@ -160,6 +161,66 @@ def test_a_ttl_goes_wherever_its_document_does(tmp_path: Path, monkeypatch, step
     SetClock(monkeypatch, 2999)
     with pynori.open("db" if "compact" in steps[0] else "new", read_only=True) as db:
         assert db.get("tokens/1") is None and len(db) == 0
+
+
+@pytest.mark.parametrize("file", ["all.jsonl", "all.ravendbdump"])
+def test_the_import_and_export_of_a_folder_meet_no_expired_document(tmp_path: Path, monkeypatch, clock, file) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pynori.open("source") as source, pynori.open("target") as target:
+        source.backend.operations.configure("Expiration", {"DeleteFrequencyInSec": 3_600})
+        source.put("tokens/1", {"is_new": True})
+        source.put("tokens/2", {"@metadata": {"@expires": "2020-01-01T00:01:00Z"}})
+        source.collection("Tokens").put({}, id=3, ttl=60)
+        target.collection("Tokens").put({}, id=1, ttl=60)
+        target.collection("Tokens").attachments(1).put("file", b"of ada")
+    clock.tick(61)
+    files = files_in(tmp_path / "source")
+    run("export", "--folder", "source", "--output", file)
+    assert "tokens/3" not in run("query", "source", "from Tokens").stdout
+    assert files_in(tmp_path / "source") == files
+    run("import", file, "--folder", "target")
+    clock.tick(-61)  # An expired document that was exported would now be found.
+    with pynori.open("target") as target:
+        assert list(target.scan()) == [{"is_new": True}] and not target.collection("Tokens").attachments(1).all()
+
+
+def test_a_waiting_subscription_delivers_no_expired_document(memory, clock) -> None:
+    tokens = memory.collection("Tokens")
+    tokens.put({"number": 1})
+    numbers = []
+    for batch in memory.subscribe("tokens", "Tokens", timeout=0):
+        numbers += [token["number"] for token in batch]
+        if numbers == [1]:
+            tokens.put({"number": 2})
+            tokens.put({"number": 3}, ttl=60)
+            clock.tick(61)
+    assert numbers == [1, 2]
+
+
+def test_a_put_of_a_read_dict_keeps_a_renewal_that_comes_during_it(memory, monkeypatch) -> None:
+    tokens = memory.collection("Tokens")
+    token = tokens[tokens.put({}, id=1, ttl=60)]
+    read_latest = memory.backend.read_latest
+
+    def read_and_renew(id):
+        stored = read_latest(id)
+        monkeypatch.undo()
+        tokens.update(1, {"@metadata": {"@expires": "2999-01-01"}})
+        return stored
+
+    monkeypatch.setattr(memory.backend, "read_latest", read_and_renew)
+    token["user"] = "ada"
+    tokens.put(token)
+    assert tokens[1] == token and tokens[1].metadata["@expires"] == "2999-01-01"
+
+
+def test_a_ttl_is_any_number_of_seconds_but_not_a_bool(memory, clock) -> None:
+    tokens = memory.collection("Tokens")
+    for ttl in (np.int64(60), np.float32(60)):
+        assert tokens[tokens.put({}, ttl=ttl)].metadata["@expires"].startswith("2020-01-01T00:01:00")
+    for ttl in (True, np.True_, "60", np.timedelta64(60, "ns")):
+        with pytest.raises(InvalidArgument, match="ttl must be"):
+            tokens.put({}, ttl=ttl)
 
 
 def test_a_server_sweeps_while_no_call_comes(server, url: str) -> None:

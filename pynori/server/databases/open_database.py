@@ -142,7 +142,7 @@ class OpenDatabase:
         self.backups = parts.add(DatabaseBackups(database, state))
         store = ClusterSubscriptions(state, self.name, shard_host.network if shard_host else None)
         wait_for_members = partial(wait_for_latest_writes, state, self.name, self.replication.side)
-        self.subscriptions = parts.add(Subscriptions(database, self.tasks, store, wait_for_members))
+        self.subscriptions = parts.add(Subscriptions(database, self.tasks, store, self.time_rules, wait_for_members))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
         dependants = partial(list_dependants, state, self.name, store)

@@ -1,5 +1,6 @@
 """No call finds an expired document, no write inherits from one, and a `ttl` concerns only its own document."""
 
+import pickle
 from contextlib import suppress
 from datetime import timedelta
 
@@ -30,6 +31,8 @@ CALLS = {
     "include": lambda db, leases: any(db.query(LOAD)[0].values()),
     "counter": lambda db, leases: db.backend.operations.counters(LEASE),
     "transaction": lambda db, leases: db.transaction(lambda session: session.get(leases, 1)) is not None,
+    "subscription": lambda db, leases: [batch for batch in db.subscribe("leases", "Leases", timeout=0) if batch],
+    "drop": lambda db, leases: leases.drop(),
     "claim": lambda db, leases: leases.where(leases.fields.holder == "ada").claim(holder="bob"),
     "update": lambda db, leases: leases.update(1, {"@metadata": {"@expires": "2999-01-01"}}),
     "increment of a counter": lambda db, leases: leases.counters(1).increment("uses"),
@@ -105,6 +108,102 @@ def test_a_copy_does_not_expire_with_its_original(db):
     archive.put(lease, id=5, ttl=60)
     expiring = {document.id: document.metadata["@ttl"] for document in db.scan() if "@expires" in document.metadata}
     assert expiring == {LEASE: True, "archives/5": True} and len(db) == 7
+
+
+def expiry_of(db, id=LEASE):
+    return db.get(id).metadata.get("@expires")
+
+
+def test_a_dict_that_replaces_another_document_does_not_bring_its_expiry(db):
+    leases, drafts = put_lease(db, 1, unique=["holder"]), db.collection("Drafts")
+    drafts.put({"holder": "bob"}, id=1, ttl=60)
+    leases.put({"holder": "bob"}, id=2)
+    time = expiry_of(db)
+    leases.update(2, lambda old: drafts[1])
+    assert expiry_of(db, "leases/2") is None
+    leases.update(1, lambda old: drafts[1] | {"holder": "ada"})
+    drafts.update(1, lambda old: leases[2])
+    assert expiry_of(db) == time and expiry_of(db, "drafts/1") is not None
+    lease = leases[1]
+    lease["holder"] = "bob"
+    for value in (drafts[1], lease):
+        assert leases.upsert(value, on="holder") == "leases/2" and expiry_of(db, "leases/2") is None
+    leases.migrate(lambda old: lease if old.id == "leases/2" else None, name="replace")
+    assert expiry_of(db, "leases/2") is None
+
+
+def put_in_batch(db, lease):
+    with db.batch() as batch:
+        batch.put(LEASE, lease)
+        batch.put(LEASE, lease)
+
+
+def put_and_change_in_session(db, lease):
+    with db.session() as session:
+        session.put(lease)
+        session.save()
+        lease["saves"] = lease.get("saves", 0) + 1
+
+
+PUTS = [
+    lambda db, lease: db.collection("Leases").put(lease),
+    lambda db, lease: db.collection("Leases").put(pickle.loads(pickle.dumps(lease))),
+    lambda db, lease: db.collection("Leases").put_many([{}, lease]),
+    lambda db, lease: db.collection("Leases").upsert(lease, on="holder"),
+    lambda db, lease: db.put(LEASE, lease),
+    lambda db, lease: db.transaction(lambda session: session.put(lease)),
+    put_in_batch,
+    put_and_change_in_session,
+]
+
+
+@pytest.mark.parametrize("connect", ["memory", "joined", "server", "strong shards"], indirect=True)
+def test_the_put_of_a_read_dict_leaves_a_newer_expiry(db):
+    leases = put_lease(db, 1, unique=["holder"])
+    lease = leases[1]
+    for number, put in enumerate(PUTS):
+        for ttl in (7_200, None):
+            leases.put({"holder": "ada"}, id=1, ttl=ttl)
+            time = expiry_of(db)
+            lease["number"] = number
+            put(db, lease)
+            assert leases[1] == lease and expiry_of(db) == time, number
+    leases.put({}, id=2, ttl=60)
+    with db.batch() as batch:
+        leases.put(lease, ttl=7_200, batch=batch)
+        leases.put(lease, batch=batch)
+        leases.put(leases[2], batch=batch)
+    assert expiry_of(db) > lease.metadata["@expires"] > expiry_of(db, "leases/2")
+    assigned = pickle.loads(pickle.dumps(lease))
+    assigned.metadata["@expires"] = "2999-01-01"
+    leases.put(assigned)
+    assert expiry_of(db) == "2999-01-01"
+
+
+def test_a_put_is_refused_if_its_carried_time_would_delete_it(db):
+    leases = db.collection("Leases", unique=["holder"])
+    leases.keep_revisions()
+    put_lease(db, -1)
+    lease = next(revision.value for revision in leases.revisions(LEASE) if revision.value)
+    for put in PUTS:
+        with pytest.raises(DocumentDoesNotExist, match="has expired"):
+            put(db, lease)
+    assert len(leases) == 0
+    leases.put({}, id=1)
+    leases.put(lease)
+    assert leases[1] == {"holder": "ada"} and expiry_of(db) is None
+    db.put("invoices/1", {"@metadata": {"@expires": "2001-01-01"}})  # Expiration is not enabled.
+    invoice = db.get("invoices/1")
+    db.delete(invoice.id)
+    db.put(invoice.id, invoice)
+    assert expiry_of(db, invoice.id) == "2001-01-01"
+
+
+def test_a_rename_does_not_meet_expired_documents(db):
+    rooms = db.collection("Rooms")
+    rooms.put({})
+    put_lease(db, -1)
+    assert rooms.rename("Leases") == 1
 
 
 def holders_on(nodes, name):
