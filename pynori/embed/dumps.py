@@ -17,6 +17,7 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.documents import collection_operations
+from pynori.documents.collection_operations import operations_in
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
@@ -33,7 +34,7 @@ from pynori.embed.folder_record import read_record
 from pynori.embed.store import bind_folder, open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.embed.under_gevent import refuse_partial_patch
-from pynori.errors import DatabaseInUse, from_engine
+from pynori.errors import DatabaseInUse, OperationFailed, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
@@ -70,6 +71,11 @@ class OpenFolder:
         self._opened = opened
         self._directory = directory
         self.database = thread.run(self._open(directory, create, key, read_only))
+        if not all(operation.has_ended for operation in operations_in(read_configuration(directory, key))):
+            raise OperationFailed(
+                f"a rename or a drop in {real_path(directory)} was interrupted. To finish it, open the folder once "
+                "with pynori.open()."
+            )
         self._definitions = FolderDefinitions(directory, self.database.id, key, read_only)
         if not read_only:
             self.on_loop(self._follow_configuration)

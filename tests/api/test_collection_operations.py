@@ -54,6 +54,9 @@ def test_opening_a_folder_finishes_the_rename_of_a_killed_program(tmp_path):
     with dying_holder(tmp_path) as holder:
         holder.communicate(b"db.collection('Parts').rename('Items')")
     assert holder.returncode == -signal.SIGKILL
+    export = [sys.executable, "-m", "pynori", "export", "--folder", tmp_path / "db"]
+    refused = subprocess.run(export, capture_output=True, text=True, check=False)
+    assert refused.returncode and "was interrupted" in refused.stderr and not refused.stdout
     with pynori.open(tmp_path / "db") as db:
         assert sizes(db) == (0, COUNT)
         assert list(db.catalog()) == ["Items"]
