@@ -622,6 +622,10 @@ class Backend(ABC):
         """Return the unique rules that are declared now. Every write of the backend keeps their values unique."""
         return self.catalog().rules
 
+    def scan_without_conflicts(self, collection: str) -> Scan[Document]:
+        """Scan a collection, and leave out its documents in conflict instead of refusing."""
+        return self.scan(None, collection, "", 0, None, False)
+
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         """Return ids among which are all duplicates under a rule, or None if the database cannot narrow them down."""
         return None

@@ -434,6 +434,7 @@ class Collection[T]:
             pending = [rule for rule in self._declared_rules if rule in self._database.pending_declarations()]
             rules = [*pending, *(rule for rule in entry.rules if not any(map(rule.is_form_of, pending)))]
         rules = [rule.with_later_names(entry.rules) for rule in rules]
+        self._database.guard_scan(self.name)
         return duplicates_under(self.documents, rules, are_stored=set(rules) <= set(entry.rules))
 
     @ordered("_database")

@@ -122,12 +122,14 @@ def rules_on(wanted: UniqueRule, rules: Iterable[UniqueRule]) -> list[UniqueRule
 
 
 def duplicates_under(documents: Documents[Any], rules: list[UniqueRule], *, are_stored: bool) -> list[Duplicates]:
-    """Return the groups of documents that break some rules. Only those that `are_stored` have an index."""
+    """Return the groups of documents that break some rules. Only those that `are_stored` have an index.
+
+    A document in conflict has no value under a rule, and is left out.
+    """
     if not rules:
         return []
     first_ids: list[dict[bytes, str]] = [{} for _ in rules]  # by value
     groups: dict[tuple[int, bytes], list[str]] = {}  # by the position of the rule, and the value
-    documents.database.guard_scan(documents.name)
     needs_class = bool(documents.model.shapes) and any(rule.is_interpreted for rule in rules)
     with closing(_read_suspects(documents, rules if are_stored else [], needs_class)) as suspects:
         for stored in suspects:
@@ -164,7 +166,7 @@ def _read_suspects(documents: Documents[Any], stored_rules: list[UniqueRule], ne
     backend = documents.database.backend
     ids_by_rule = [backend.suspected_duplicates(rule.name) for rule in stored_rules]
     if needs_class or not stored_rules or None in ids_by_rule:
-        with backend.scan(None, documents.name, "", 0, None, False) as scan:
+        with backend.scan_without_conflicts(documents.name) as scan:
             yield from scan.of(lambda stored: stored)
         return
     ids = list(dict.fromkeys(chain.from_iterable(filter(None, ids_by_rule))))

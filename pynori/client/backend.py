@@ -358,6 +358,11 @@ class ServerBackend(Backend):
     def new_write_id(self) -> str:
         return writes.new_write_id()
 
+    def scan_without_conflicts(self, collection: str) -> Scan[Document]:
+        from pynori.client.scans import begin_scan  # it loads the engine, which most clients never need
+
+        return begin_scan(self.router, self.name, "", collection, "", 0, None, False)
+
     def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         reply, _ = self.router.send(Call("GET", database_path(self.name, "/unique/suspects", {"rule": rule_name})))
         if reply.status != 200:  # With shards, a scan is right only after this request.

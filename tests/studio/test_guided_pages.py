@@ -70,7 +70,6 @@ def test_search_unique_fields_and_migrations(page: Page, studio_url: str) -> Non
     find(page, "alfk", ["ALFKI"])
     menu(page, "Unique fields")
     expect(row(page, "case-sensitive").get_by_role("cell")).to_have_text(["People", "Name", "case-sensitive"])
-    expect(page.get_by_text("Several shards")).to_have_count(int("sharded" in studio_url))
     menu(page, "Migrations")
     expect(main(page).get_by_role("link")).to_have_text([MARKUP, "People", "begun", "People"])
     expect(main(page).locator(".badge")).to_have_text(["finished", "unfinished"])
