@@ -65,7 +65,8 @@ class Classes:
         if (placed := self._models.get((folded(collection), model))) is None:
             placed = CollectionModel(model, collection, self.find_unmarked)
             self._models.put((folded(collection), model), placed)
-        placed.is_named |= bool(name)
+        if name:
+            placed.note_named()
         if base is not None and base is not placed.declared_base:
             if not isinstance(base, type) or not _is_related(model, base):
                 raise InvalidArgument(f"base must be the class or a relative of it, got {base!r:.60}")

@@ -18,6 +18,7 @@ from pynori.api.models import ClassModel, model_of
 from pynori.api.records import Stored
 from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
+from pynori.runtime.threadsafe.locking import Locked
 
 
 class Unmarked(NamedTuple):
@@ -33,13 +34,14 @@ OWN: Final = Unmarked(is_own=True)
 UNKNOWN: Final = Unmarked(is_readable=False)
 
 
-class CollectionModel[T](ClassModel[T]):
+class CollectionModel[T](ClassModel[T], Locked):
     """Any thread may use it. Threads that make its first calls at the same time each ask the catalog."""
 
     def __init__(
         self, plain: ClassModel[T], name: str, find_unmarked: Callable[[CollectionModel[T], bool, bool], Unmarked]
     ) -> None:
         vars(self).update(vars(plain))
+        Locked.__init__(self)  # The lock guards changes, and is not held during a request.
         self.name = name
         self.is_named = False
         self._plain = plain
@@ -49,25 +51,36 @@ class CollectionModel[T](ClassModel[T]):
     def __reduce__(self) -> tuple[Any, ...]:
         return model_of, (self.kind,)
 
+    def note_named(self) -> None:
+        """Record that the program has given the name of the collection."""
+        with self._lock:
+            self.is_named = True
+
     def reset(self, declared_base: type | None) -> None:
         """Have the next call ask the catalog."""
-        self.declared_base = declared_base
-        self._known: Unmarked | None = None
-        self._may_write = False
-        self._may_store = False
-        self._reads_whole = None
-        self._has_good_aliases = False  # This keeps `usual_text` from its fast path until `members` has been called.
+        with self._lock:
+            self.declared_base = declared_base
+            self._known: Unmarked | None = None
+            self._may_write = False
+            self._may_store = False
+            self._reads_whole = None
+            # This keeps `usual_text` from its fast path until `members` has been called.
+            self._has_good_aliases = False
 
     def prepare(self, writes: bool = False) -> None:
-        if self._known is None or not self._known.is_final or (writes and not self._may_write):
-            self._adopt(self._find_unmarked(self, writes, False))
-            self._may_write |= writes
+        if (known := self._known) is None or not known.is_final or (writes and not self._may_write):
+            unmarked = self._find_unmarked(self, writes, False)
+            with self._lock:
+                self._adopt(unmarked)
+                self._may_write |= writes
 
     def prepare_to_store(self) -> None:
         if not self._may_store:
             self._plain._require_good_aliases()
-            self._adopt(self._find_unmarked(self, True, True))
-            self._may_write = self._may_store = self._has_good_aliases = True
+            unmarked = self._find_unmarked(self, True, True)
+            with self._lock:
+                self._adopt(unmarked)
+                self._may_write = self._may_store = self._has_good_aliases = True
 
     def _adopt(self, unmarked: Unmarked) -> None:
         self._reads_whole = self._plain._reads_whole if unmarked == OWN else None

@@ -78,7 +78,7 @@ REFUSALS: dict[int, type[PynoriError]] = {
     11: AttachmentDoesNotExist,
     12: CounterMoved,
     13: OperationFailed,
-    22: ShardMoved,
+    21: ShardMoved,
     30: KeyCollision,
 }
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
+from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as dt
 from pynori.cluster.supervision.supervisor import Change, Decision
 from pynori.documents.database import Database
@@ -32,6 +33,11 @@ def told(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
     monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
     monkeypatch.setattr(dt.Topology, "destinations", lambda topology, tag: [])
     monkeypatch.setattr(Database, "change_vector", property(lambda self: vectors.get(self.options.node_tag, "")))
+
+    def has_items_beyond(database: Database, covered: str) -> bool:
+        return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(database.change_vector))
+
+    monkeypatch.setattr("pynori.server.databases.files._has_items_beyond", has_items_beyond)
     yield vectors
 
 

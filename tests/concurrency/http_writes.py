@@ -129,6 +129,16 @@ def unique_values_and_edits(caller):
     return stable([owner, caller.get("catalog")])
 
 
+def dropped_collection(caller):
+    id = own_name()
+    caller.save(put(id, note(id)))
+    caller.call("POST", "collections/operations", {"Id": id, "Collection": id})
+    progress = {}
+    while not progress.get("HasEnded"):  # Each request waits for the end.
+        progress = caller.get("collections/operations", id=id)
+    return stable([progress["Count"]])
+
+
 def abandoned_work(caller):
     """A client disconnects during a slow query, and another one kills its operation."""
     body = json.dumps({"Query": "from Orders as o filter o.Lines.some(line => line.Quantity > 99)"}).encode()
@@ -238,6 +248,7 @@ SCENARIOS = {
     "staged batch": staged_batch,
     "precedence": precedence,
     "unique values and edits": unique_values_and_edits,
+    "dropped collection": dropped_collection,
     "abandoned work": abandoned_work,
     "writes by query": writes_by_query,
     "cluster-wide writes": cluster_wide_writes,

@@ -92,6 +92,6 @@ def test_refusals_keep_the_numbers_of_the_writer() -> None:
         (11, "no_attachment", errors.AttachmentDoesNotExist),
         (12, "counter_moved", errors.CounterMoved),
         (13, "no_revision", errors.OperationFailed),
-        (22, "unknown_rule", errors.ShardMoved),
+        (21, "unknown_rule", errors.ShardMoved),
         (30, "spelling", errors.KeyCollision),
     ]

@@ -563,9 +563,8 @@ ENV = (
     one(
         "told before it is written",
         "storage/commit",
-        "    if outcome.code == OK:\n        if write_record(env, &sealed, &outcome) == OK:\n",
-        "    if sealed.done != NULL:\n        sealed.done[0] = True\n    if outcome.code == OK:\n"
-        "        if write_record(env, &sealed, &outcome) == OK:\n",
+        "    if outcome.code == OK and env.read_only:\n",
+        "    if sealed.done != NULL:\n        sealed.done[0] = True\n    if outcome.code == OK and env.read_only:\n",
         lives="the caller that is told is the thread that writes, so it looks only afterwards",
     ),
 )
