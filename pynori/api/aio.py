@@ -97,23 +97,11 @@ class AsyncDatabase:
     ) -> AsyncCollection[Document]: ...
     @overload
     def collection(
-        self,
-        kind: type[T],
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
-        self,
-        kind: TypeForm[T],
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
@@ -123,20 +111,13 @@ class AsyncDatabase:
         *,
         unique: UniqueFields = (),
         indexes: IndexedFields = (),
-        base: type[Any] | None = None,
     ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
     def collection(
-        self,
-        kind: Any,
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> AsyncCollection[Any]:
-        made = collection_of(self.sync.connected, kind, name, unique, indexes, base)
-        self.sync.connected.classes.homes.note(made.model, made.name)
+        made = collection_of(self.sync.connected, kind, name, unique, indexes)
+        self.sync.connected.bindings.note(made.model.collection, made.name)
         return AsyncCollection(made, self._calls)
 
     @like(Database.get)

@@ -96,8 +96,7 @@ class Collection[T]:
 
     def __reduce__(self) -> tuple[Any, ...]:
         kind = self.model.kind if self.model.shapes else dict
-        name = self.name if self.model.is_named else None
-        return collection_of, (self._database, kind, name, (), (), self.model.declared_base)
+        return collection_of, (self._database, kind, self.name)
 
     def id_of(self, key: Key) -> str:
         """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""
@@ -792,23 +791,16 @@ def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], obj
 
 
 def collection_of(
-    database: Connected,
-    kind: Any,
-    name: str | None = None,
-    unique: UniqueFields = (),
-    indexes: IndexedFields = (),
-    base: type[Any] | None = None,
+    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = (), indexes: IndexedFields = ()
 ) -> Collection[Any]:
     """Build a collection and record its declarations. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
-        if base is not None:
-            raise InvalidArgument(f"base= needs a class, as in collection(Admin, {kind!r}, base=User)")
         made = Collection(database, str.__str__(kind), DICTS)
     else:
         model = model_of(kind)
-        made = Collection(database, name or model.collection or "", database.classes.model_in(model, name, base))
+        made = Collection(database, name or model.collection or "", model)
     if indexes:
         listed = [indexes] if isinstance(indexes, str) else indexes
         database.note_declarations([index_of(made.documents, entry) for entry in listed])

@@ -116,23 +116,11 @@ class Database(Closing):
     ) -> Collection[Document]: ...
     @overload
     def collection(
-        self,
-        kind: type[T],
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> Collection[T]: ...
     @overload
     def collection(
-        self,
-        kind: TypeForm[T],
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> Collection[T]: ...
     @overload
     def collection(
@@ -142,16 +130,9 @@ class Database(Closing):
         *,
         unique: UniqueFields = (),
         indexes: IndexedFields = (),
-        base: type[Any] | None = None,
     ) -> Collection[Any]: ...
     def collection(
-        self,
-        kind: Any,
-        name: str | None = None,
-        *,
-        unique: UniqueFields = (),
-        indexes: IndexedFields = (),
-        base: type[Any] | None = None,
+        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
     ) -> Collection[Any]:
         """Return a collection. It needs no creating: a collection exists as soon as it has a document.
 
@@ -163,15 +144,13 @@ class Database(Closing):
                 combination, and `Unique` adds options. The rule is stored, and binds every client from then on.
             indexes: Fields to index now, instead of when a query recurs. A tuple of up to four makes one index, and
                 `"-created"` is in descending order.
-            base: The class of the documents that have no mark, if the database cannot know it. This is stored, so one
-                program needs to say it once.
 
         Raises:
             DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
             InvalidArgument: The class reads a unique field in another way than its rule can.
         """
-        made = collection_of(self.connected, kind, name, unique, indexes, base)
-        self.connected.classes.homes.note(made.model, made.name)
+        made = collection_of(self.connected, kind, name, unique, indexes)
+        self.connected.bindings.note(made.model.collection, made.name)
         if unique or indexes:
             try:
                 self.connected.declare(made.name, is_opening=True)

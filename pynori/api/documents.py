@@ -262,7 +262,6 @@ class Documents[T]:
             )
 
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
-        self.model.prepare()
         self.require_current_names(text)
         guards = self.database.query_guards() if running_transactions.get() else None
         options = self.database.options if guards is None else guards.options
@@ -270,8 +269,6 @@ class Documents[T]:
         ask = self.database.backend.ask if guards is None else guards.ask
         answer = fresh_answer(ask([request])[0], options)
         results = Results(answer, self.model.read, self.model.kind, text)
-        results.model = self.model
-        results.homes = self.database.classes.homes
         if guards is not None:
             self.database.note_read(*map(ReceivedDocument.of, answer.results))
             self.guard_included(answer.includes)

@@ -377,8 +377,7 @@ class ServerBackend(Backend):
         return msgspec.json.decode(reply.body, type=Catalog)
 
     def change_catalog(self, change: CatalogChange) -> None:
-        path = "/catalog/bases" if change.is_only_of_bases else "/admin/catalog"
-        call = Call("POST", database_path(self.name, path), msgspec.json.encode(change))
+        call = Call("POST", database_path(self.name, "/admin/catalog"), msgspec.json.encode(change))
         reply, _ = self.router.send(call, writes=True)
         if reply.status != 200:
             raise reply.error()

@@ -1,4 +1,4 @@
-"""The *catalog* says what the collections of a database declare: their unique rules, value indexes and classes.
+"""The *catalog* says what the collections of a database declare: their unique rules and their value indexes.
 
 It is the field `Catalog` of the database's record, and `CATALOG.md` describes it. An entry does not depend on the
 documents of its collection, and changes only by a `CatalogChange`. The client uses this module too, so it does not
@@ -8,7 +8,7 @@ import the engine.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -67,30 +67,6 @@ class DeclaredIndex(msgspec.Struct, frozen=True, rename="pascal"):
 type Declaration = UniqueRule | DeclaredIndex
 
 
-class BaseClass(msgspec.Struct, frozen=True, rename="pascal"):
-    """A class whose objects a collection stores without a mark."""
-
-    name: str
-    module: str
-    fields: tuple[str, ...]  # sorted
-
-
-class Bases(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
-    """What the documents without a mark in a collection are. A renamed or moved class is listed under each name."""
-
-    classes: tuple[BaseClass, ...] = ()
-    # "assumed": the collection had documents before the first class was recorded. "declared": a program has said so.
-    source: Literal["written", "assumed", "declared"] = "written"
-
-    def merged(self, other: Bases) -> Bases:
-        """Return what holds after the documents of another database have joined the collection."""
-        if not self.classes:
-            return other
-        places = {(base.name, base.module) for base in self.classes}
-        added = tuple(base for base in other.classes if (base.name, base.module) not in places)
-        return Bases(self.classes + added, "assumed") if added else self
-
-
 class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True, forbid_unknown_fields=True):
     """A change of the entry of one collection, and the body of `POST /admin/catalog`. Repeating it has no effect."""
 
@@ -100,13 +76,6 @@ class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=
     passed: tuple[str, ...] = ()  # the names of rules under which no duplicates were found
     failed: tuple[str, ...] = ()  # the names of rules to remove, unless they have passed
     removed: tuple[str, ...] = ()  # the names of rules and indexes to remove
-    bases: Bases | None = None  # to store, if the entry still has `replaced_bases`
-    replaced_bases: Bases = Bases()
-
-    @property
-    def is_only_of_bases(self) -> bool:
-        """Whether any program that may write documents may make this change."""
-        return self.bases is not None and not any((self.rules, self.indexes, self.passed, self.failed, self.removed))
 
 
 class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -115,7 +84,6 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
     rules: tuple[UniqueRule, ...] = ()
     unchecked: tuple[str, ...] = ()  # the names of rules whose older documents may have duplicates
     indexes: tuple[DeclaredIndex, ...] = ()
-    bases: Bases = Bases()
 
     @property
     def declarations(self) -> tuple[Declaration, ...]:
@@ -136,8 +104,6 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         """Return the entry that a change leads to. Raises InvalidArgument."""
         failed = set(change.failed).intersection(self.unchecked)
         entry = self._without({*change.removed, *failed})
-        if change.bases is not None and self.bases == change.replaced_bases:
-            entry = replace(entry, bases=change.bases)
         for rule in change.rules:
             entry = entry._with_rule(rule)
         for index in change.indexes:
@@ -215,11 +181,6 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         changed = Catalog(collections=entries)
         if change.rules or change.indexes:
             changed._validate_size(key)
-        if change.bases is not None and changed._size_of_bases() > limits.CATALOG_SIZE_BYTES_MAX:
-            raise LimitExceeded(
-                f"the classes in a catalog must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
-                "(CATALOG_SIZE_BYTES_MAX)"
-            )
         return changed
 
     def with_all(self, declarations: Iterable[Declaration], *, are_checked: bool) -> Catalog:
@@ -236,22 +197,13 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         """Return the catalog with the declarations of another database. A rule that has passed there stays so."""
         unchecked = [rule for rule in other.rules if rule.name in other.entry(rule.collection).unchecked]
         passed = [rule for rule in other.rules if rule not in unchecked]
-        catalog = self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
-        entries = dict(catalog.collections)
-        for key, entry in other.collections.items():
-            if entry.bases.classes:
-                entries[key] = replace(catalog.entry(key), bases=catalog.entry(key).bases.merged(entry.bases))
-        return Catalog(collections=entries)
+        return self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
 
     def validate(self) -> None:
         """Raise InvalidArgument or LimitExceeded unless changes could have led to this catalog."""
         for key, entry in self.collections.items():
             _validate_entry(key, entry)
         self._validate_size(*self.collections)
-
-    def _size_of_bases(self) -> int:
-        """Return their bytes. They have a limit of their own, so that writers cannot use up the room for rules."""
-        return len(msgspec.json.encode({key: entry.bases for key, entry in self.collections.items()}))
 
     def _validate_size(self, *keys: str) -> None:
         for key in keys:
@@ -260,8 +212,7 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
                     f"collection '{key}' can declare at most {limits.COLLECTION_DECLARATIONS_MAX} unique rules and "
                     "indexes (COLLECTION_DECLARATIONS_MAX)"
                 )
-        declared = {key: replace(entry, bases=Bases()) for key, entry in self.collections.items() if entry.declarations}
-        if len(msgspec.json.encode(Catalog(collections=declared))) > limits.CATALOG_SIZE_BYTES_MAX:
+        if len(msgspec.json.encode(self)) > limits.CATALOG_SIZE_BYTES_MAX:
             raise LimitExceeded(
                 f"the catalog of a database must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
                 "(CATALOG_SIZE_BYTES_MAX). Remove declarations that are no longer needed."

@@ -8,7 +8,6 @@ import pytest
 
 import pynori
 from pynori.client.http import HttpClient
-from pynori.documents.catalog import BaseClass, Bases
 from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.definitions import save_definitions
 from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation
@@ -28,8 +27,6 @@ def test_the_golden_rules_file_is_enforced(tmp_path):
         unique = {"Unique/Users/login.email/shop.ignore-case": ("login.email", "shop"), "Unique/Users/at": ("at",)}
         unique["Unique/Users/badge/floor"] = ("badge", "floor")
         assert db.catalog() == {"Users": (unique, {"Values/Users/shop/-age": ("shop", "-age")})}
-        user = BaseClass("User", "app", ("at", "login", "shop"))
-        assert db.backend.catalog().entry("Users").bases == Bases((user,), "declared")
         users = db.collection("Users")
         users.put({"shop": 1, "login": {"email": "ada"}, "at": "2026-01-01T12:00:00Z"})
         for duplicate in ({"shop": 1, "login": {"email": "ADA"}}, {"shop": 2, "at": "2026-01-01T13:00:00+01:00"}):

@@ -125,7 +125,6 @@ def unique_values_and_edits(caller):
     assert not caller.get("unique/suspects", rule=UNIQUE_RULE.name)["Ids"]
     (owner,) = caller.get("docs", id=id)["Results"]
     assert owner["Count"] == 2
-    caller.call("POST", "catalog/bases", {"Collection": "Logins", "Bases": {}})
     return stable([owner, caller.get("catalog")])
 
 

@@ -8,7 +8,6 @@ RULES: Rules = {
     "DELETE /admin/analyzers": DEFINITION,
     "PUT /admin/analyzers": DEFINITION,
     "POST /admin/catalog": DEFINITION,
-    "POST /catalog/bases": DEFINITION,
     "PUT /admin/configuration/client": DEFINITION,
     "PUT /admin/configuration/settings": DEFINITION,
     "DELETE /admin/connection-strings": DEFINITION,

@@ -91,9 +91,7 @@ def remove_declarations(record: Record, collection: str, names: tuple[str, ...])
 def copy_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
     """Give the new name the declarations of the old one, and its schema unless it has its own."""
     catalog = catalog_of(record)
-    old_entry, new_bases = catalog.entry(old_name), catalog.entry(new_name).bases
-    catalog = catalog.after(CatalogChange(new_name, bases=new_bases.merged(old_entry.bases), replaced_bases=new_bases))
-    changed = _catalog_field(record, _with_copies(catalog, old_entry.declarations, new_name))
+    changed = _catalog_field(record, _with_copies(catalog, catalog.entry(old_name).declarations, new_name))
     definition = schema_of(record, old_name)
     if definition is not None and schema_of(record, new_name) is None:
         changed |= _schema_field(record, new_name, definition)
