@@ -808,7 +808,7 @@ def collection_of(
         entries = [unique] if isinstance(unique, str | Unique) else unique
         rules = [rule_of(made.documents, entry) for entry in entries]
         made._declared_rules = rules
-        database.declaring_models.update({rule: made.model for rule in rules if rule.is_interpreted})
+        database.note_declaring_model([rule for rule in rules if rule.is_interpreted], made.model)
         database.note_declarations(rules)
     if has_former_names(made.model) and (names := FormerNames(made.name, made.model)) not in database.declarations:
         database.note_declarations([names])

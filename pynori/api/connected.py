@@ -261,6 +261,10 @@ class Connected(Locked):
             self.declare_for([command])
         return self.backend.put(command)
 
+    def note_declaring_model(self, rules: Iterable[Declared], model: Model[Any]) -> None:
+        with self._lock:
+            self.declaring_models.update(dict.fromkeys(rules, model))
+
     def note_declarations(self, declarations: Iterable[Declared]) -> None:
         """Remember some declarations, which `declare` stores at the latest before the next write.
 

@@ -54,7 +54,7 @@ def test_a_scan_with_bounds_is_a_slice_of_the_whole_scan(db: pynori.Database) ->
             page = [document.id for document in db.scan(**source, skip=skip, limit=limit)]
             assert page == ids[skip:][:limit], (source, skip, limit)
     scanned = next(db.scan(prefix="rooks/", limit=1))
-    for name in pynori.Document.__slots__:
+    for name in (name for name in pynori.Document.__slots__ if not name.startswith("_")):
         assert getattr(scanned, name) == getattr(db.get(scanned.id), name)
 
 

@@ -58,7 +58,7 @@ def store_random_documents(db: pynori.Database, rng: random.Random, count: int) 
 
 
 def describe(row: pynori.Document) -> str:
-    return repr([row, *(getattr(row, name) for name in row.__slots__ if name != "_source")])
+    return repr([row, *(getattr(row, name) for name in row.__slots__ if not name.startswith("_"))])
 
 
 @pytest.mark.parametrize(("seed", "count"), [(0, 40), (1, 520)])
