@@ -110,11 +110,12 @@ def test_threads_that_meet_the_same_expired_documents_all_succeed(memory) -> Non
     tokens = memory.collection("Tokens")
 
     def churn(number: int) -> bool:
-        tokens.put({}, id=number % 5, ttl=-1)
-        return tokens.get(number % 5 + 5) is None and len(tokens) <= 4
+        tokens.put({}, id=number, ttl=-1)
+        return tokens.get(number) is None and len(tokens) <= 3  # Each other thread may put one during the call.
 
     with ThreadPoolExecutor(4) as pool:
         assert all(pool.map(churn, range(200)))
+    assert len(tokens) == 0
 
 
 def files_in(folder: Path) -> dict[Path, bytes]:

@@ -116,12 +116,24 @@ def test_health_reports_earlier_duplicates_until_they_are_gone(server, url):
         wait_until(lambda: "duplicates" not in json.dumps(client.get_json("/health")))
 
 
+VALUE_COUNTS = {
+    "any": 30,
+    "string": 30,
+    "integer": 26,
+    "float": 24,
+    "decimal": 26,
+    "date": 25,
+    "datetime": 26,
+    "uuid": 30,
+}
+
+
 @pytest.mark.parametrize(
-    "options",
-    [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}]
-    + [{"readings": (FieldReading(field_type),)} for field_type in FieldType],
+    ("options", "value_count"),
+    [({}, 30), ({"ignores_case": True}, 25), ({"time_paths": frozenset({("v",)})}, 27)]
+    + [({"readings": (FieldReading(field_type),)}, VALUE_COUNTS[field_type]) for field_type in FieldType],
 )
-def test_equal_values_meet_in_the_index(memory, options):
+def test_equal_values_meet_in_the_index(memory, options, value_count):
     rule = UniqueRule("Rows", (("v",),), **options)
     force_rule(memory, rule)
     owners = {}
@@ -133,7 +145,7 @@ def test_equal_values_meet_in_the_index(memory, options):
         except DuplicateValue as error:
             owner = error.document_id
         assert owner == owners.setdefault(value_under(rule, body) or id, id), scalar
-    assert 15 < len(owners) < len(SCALARS) - 8
+    assert len(owners) == value_count
 
 
 @pytest.mark.parametrize("options", [{}, {"ignores_case": True}, {"time_paths": frozenset({("v",)})}])
@@ -315,6 +327,7 @@ def test_duplicates_are_listed_without_a_scan_unless_they_are_many(db, monkeypat
     rows = with_forced_rules(db, "Rows", unique=["n"])
     with monkeypatch.context() as patch:
         patch.setattr(db.backend, "scan", None)
+        patch.setattr(db.backend, "scan_without_conflicts", None)
         assert rows.duplicates() == [("Unique/Rows/n", ids[:300])]
     monkeypatch.setattr("pynori.documents.unique_reports._SUSPECTS_MAX", 299)
     assert db.backend.suspected_duplicates("Unique/Rows/n") is None
