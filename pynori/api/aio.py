@@ -97,11 +97,25 @@ class AsyncDatabase:
     ) -> AsyncCollection[Document]: ...
     @overload
     def collection(
-        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: type[T],
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
-        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: TypeForm[T],
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> AsyncCollection[T]: ...
     @overload
     def collection(
@@ -111,13 +125,22 @@ class AsyncDatabase:
         *,
         unique: UniqueFields = (),
         indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> AsyncCollection[Any]: ...
     @like(Database.collection)
     def collection(
-        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: Any,
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> AsyncCollection[Any]:
-        made = collection_of(self.sync.connected, kind, name, unique, indexes)
-        self.sync.connected.bindings.note(made.model.collection, made.name)
+        made = collection_of(self.sync.connected, kind, name, unique, indexes, base, subclasses)
+        self.sync.connected.classes.homes.note(made.model, made.name)
         return AsyncCollection(made, self._calls)
 
     @like(Database.get)

@@ -202,8 +202,13 @@ class AsyncCollection[T]:
 
         documents = self.sync.documents
         feed: _Feed[Any] = _Feed(aiter(values), partial(capture, documents, id), runs_own_code(documents.model.kind))
+
+        def put_all() -> list[str]:
+            documents.model.prepare_to_store()  # Its requests must not block the event loop, which captures the values.
+            return put_many(feed.items())
+
         try:
-            return await self._calls.run(partial(put_many, feed.items()), "fed write", in_thread=True)
+            return await self._calls.run(put_all, "fed write", in_thread=True)
         finally:
             feed.close()
 

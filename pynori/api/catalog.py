@@ -67,12 +67,7 @@ def index_of(documents: Documents[Any], given: str | Field | Sequence[str | Fiel
 def declare(database: Connected, declaration: Declaration | FormerNames) -> None:
     """Store a declaration unless the catalog has it. Raises DuplicateValue if stored documents break a new rule."""
     collection = declaration.collection
-    try:
-        entry = database.backend.catalog(collection).entry(collection)
-    except Forbidden:
-        if isinstance(declaration, FormerNames):  # Most collections have no rule, so such a program must still write.
-            return
-        raise
+    entry = database.backend.catalog(collection).entry(collection)
     if isinstance(declaration, DeclaredIndex):
         if not entry.has(declaration):  # If this fails, the index is built when a query recurs.
             _try_change(database.backend, change_adding(declaration))

@@ -36,6 +36,7 @@ from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.unique import Duplicates, RuleFields, Unique, bare_rule_of, duplicates_under, rule_of, rules_on
+from pynori.api.values import to_json
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
 from pynori.documents.unique_rules import UniqueRule
@@ -96,7 +97,8 @@ class Collection[T]:
 
     def __reduce__(self) -> tuple[Any, ...]:
         kind = self.model.kind if self.model.shapes else dict
-        return collection_of, (self._database, kind, self.name)
+        name = self.name if self.model.is_named else None
+        return collection_of, (self._database, kind, name, (), (), self.model.declared_base, self.model.subclasses)
 
     def id_of(self, key: Key) -> str:
         """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""
@@ -140,9 +142,11 @@ class Collection[T]:
     def __contains__(self, id: Key) -> bool:
         stored = self.documents.find(id, is_latest=True)
         self.documents.guard([id], [stored])
-        return stored is not None
+        return stored is not None and not self.documents.is_of_relative(stored)
 
     def __len__(self) -> int:
+        if self.model.is_partial:
+            return self.where().count()
         if self._database.is_in_transaction():
             return self.count()
         self._database.guard_scan(self.name)
@@ -161,7 +165,10 @@ class Collection[T]:
                 error's `document_id` attribute identifies the document.
         """
         self._database.guard_scan(self.name)
+        is_partial = self.model.is_partial
         scan = self._database.backend.scan(None, self.name, "", 0, None, False)
+        if is_partial:
+            scan = Scan(_without(self.documents.is_of_relative, scan.of(lambda stored: stored)), Document.of)
         objects = scan.of(self.model.read).keeping(self._database)
         return objects if on_error is None else Scan(_valid(objects, on_error), lambda value: value)
 
@@ -538,7 +545,9 @@ class Collection[T]:
             return self.documents.object_of(edited.written, edited.json)
         stored = self.documents.required(id)
         self.documents.require_readable_key(stored)
-        if not self.model.shapes and has_long_number(members_of(stored.json), amounts):
+        if not self.model.shapes and (
+            has_long_number(members_of(stored.json), amounts) or self._database.classes.former_names(stored.collection)
+        ):
             return self._increment_here(id, amounts)
         return self._increment_without_class(stored, numbers)
 
@@ -575,6 +584,7 @@ class Collection[T]:
             if not self.model.shapes:
                 value = decode_exactly(stored.json)
             sums = add_amounts(value, amounts)
+            self.documents.refuse_hiding(stored.id, self.name, stored.json, to_json(members_of(stored.json) | sums))
             return self.update(stored.id, sums, expected_change_vector=stored.change_vector)
 
         return self._database.backend.retried(self.id_of(id), attempt)
@@ -582,6 +592,7 @@ class Collection[T]:
     @ordered("_database")
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
+        self.documents.require_own_class(id)
         if batch is None and expected_change_vector is None:
             edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
             if edited is not None:
@@ -777,6 +788,15 @@ class Collection[T]:
         return []
 
 
+def _without(is_left_out: Callable[[Stored], bool], scan: Scan[Stored]) -> Generator[Stored]:
+    with scan:
+        for stored in scan:
+            with suppress(DocumentDoesNotFit):  # Reading it raises that again, without ending the scan.
+                if is_left_out(stored):
+                    continue
+            yield stored
+
+
 def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Generator[T]:
     """Yield the objects of a scan, and pass the error of each document that does not fit its class to `on_error`."""
     while True:
@@ -791,16 +811,25 @@ def _valid[T](objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], obj
 
 
 def collection_of(
-    database: Connected, kind: Any, name: str | None = None, unique: UniqueFields = (), indexes: IndexedFields = ()
+    database: Connected,
+    kind: Any,
+    name: str | None = None,
+    unique: UniqueFields = (),
+    indexes: IndexedFields = (),
+    base: type[Any] | None = None,
+    subclasses: Iterable[type[Any]] = (),
 ) -> Collection[Any]:
     """Build a collection and record its declarations. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
+        if base is not None or subclasses:
+            raise InvalidArgument(f"base= and subclasses= need a class, as in collection(Admin, {kind!r}, base=User)")
         made = Collection(database, str.__str__(kind), DICTS)
     else:
         model = model_of(kind)
-        made = Collection(database, name or model.collection or "", model)
+        placed = database.classes.model_in(model, name, base, subclasses)
+        made = Collection(database, name or model.collection or "", placed)
     if indexes:
         listed = [indexes] if isinstance(indexes, str) else indexes
         database.note_declarations([index_of(made.documents, entry) for entry in listed])

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pynori.api.backend import Backend, Command, Transaction
-from pynori.api.bindings import Bindings
+from pynori.api.classes import Classes
 from pynori.api.former_names import FormerNames
 from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
@@ -136,7 +136,7 @@ class Connected(Locked):
         self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
         # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
         self.users: SharedWeakSet[Any] = SharedWeakSet()
-        self.bindings = Bindings()
+        self.classes = Classes(self)
         self.change_scans = ChangeScans()
         self.closers = ExitStack()
         # The connections of subscription workers, which are closed with the database.
@@ -356,7 +356,6 @@ def leave_folders() -> None:
 def _rejoin_all() -> None:
     """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
     for each in _in_use.members():
-        each.bindings.renew_lock()
         if each.reopen is not None:
             each._use(each.reopen())
 

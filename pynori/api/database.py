@@ -116,11 +116,25 @@ class Database(Closing):
     ) -> Collection[Document]: ...
     @overload
     def collection(
-        self, kind: type[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: type[T],
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> Collection[T]: ...
     @overload
     def collection(
-        self, kind: TypeForm[T], name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: TypeForm[T],
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> Collection[T]: ...
     @overload
     def collection(
@@ -130,9 +144,18 @@ class Database(Closing):
         *,
         unique: UniqueFields = (),
         indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> Collection[Any]: ...
     def collection(
-        self, kind: Any, name: str | None = None, *, unique: UniqueFields = (), indexes: IndexedFields = ()
+        self,
+        kind: Any,
+        name: str | None = None,
+        *,
+        unique: UniqueFields = (),
+        indexes: IndexedFields = (),
+        base: type[Any] | None = None,
+        subclasses: Iterable[type[Any]] = (),
     ) -> Collection[Any]:
         """Return a collection. It needs no creating: a collection exists as soon as it has a document.
 
@@ -144,13 +167,16 @@ class Database(Closing):
                 combination, and `Unique` adds options. The rule is stored, and binds every client from then on.
             indexes: Fields to index now, instead of when a query recurs. A tuple of up to four makes one index, and
                 `"-created"` is in descending order.
+            base: The class of the documents that have no mark, if the database cannot know it. This is stored, so one
+                program needs to say it once.
+            subclasses: Those whose objects may be stored with their further fields. They are stored in the same way.
 
         Raises:
             DuplicateValue: Stored documents break a new unique rule. `Collection.duplicates` lists them.
             InvalidArgument: The class reads a unique field in another way than its rule can.
         """
-        made = collection_of(self.connected, kind, name, unique, indexes)
-        self.connected.bindings.note(made.model.collection, made.name)
+        made = collection_of(self.connected, kind, name, unique, indexes, base, subclasses)
+        self.connected.classes.homes.note(made.model, made.name)
         if unique or indexes:
             try:
                 self.connected.declare(made.name, is_opening=True)

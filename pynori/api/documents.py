@@ -29,6 +29,7 @@ from pynori.api.document import (
     stored_members,
 )
 from pynori.api.edit_types import NeedsClient
+from pynori.api.hidden_values import refuse_hiding
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.former_names import report_missed_name
 from pynori.api.mapping.identities import Baseline
@@ -42,7 +43,7 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
-from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
+from pynori.errors import DocumentDoesNotExist, DocumentDoesNotFit, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -262,6 +263,7 @@ class Documents[T]:
             )
 
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
+        self.model.prepare()
         self.require_current_names(text)
         guards = self.database.query_guards() if running_transactions.get() else None
         options = self.database.options if guards is None else guards.options
@@ -269,6 +271,8 @@ class Documents[T]:
         ask = self.database.backend.ask if guards is None else guards.ask
         answer = fresh_answer(ask([request])[0], options)
         results = Results(answer, self.model.read, self.model.kind, text)
+        results.model = self.model
+        results.homes = self.database.classes.homes
         if guards is not None:
             self.database.note_read(*map(ReceivedDocument.of, answer.results))
             self.guard_included(answer.includes)
@@ -400,6 +404,7 @@ class Documents[T]:
         model = model or self.model
         if model is self.model:
             self.require_readable_key(stored)
+        original_json = stored.json
         members, metadata = stored_members(stored.json)
         if fields:
             members = model.with_fields(members, fields, stored.id, keeps_items=True)
@@ -421,7 +426,32 @@ class Documents[T]:
                 metadata = merged_members(metadata, metadata_before, members_of(to_json(after)))
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
-        return body_of(members | {METADATA: metadata}, stored.collection)
+        body = body_of(members | {METADATA: metadata}, stored.collection)
+        if change is not None or assignments is not None:
+            self.refuse_hiding(stored.id, stored.collection, original_json, body)
+        return body
+
+    def refuse_hiding(self, id: str, collection: str, before: bytes, after: bytes) -> None:
+        """Raise InvalidArgument if the new JSON of a dict would hide a value under a former name of a field."""
+        if not self.model.shapes:
+            refuse_hiding(self.database.classes.former_names(collection), id, before, after)
+
+    def require_own_class(self, key: Key) -> None:
+        """Raise DocumentDoesNotFit before the deletion of a document that belongs to a relative of the class."""
+        self.model.prepare(writes=True)
+        stored = self.find(key, is_latest=True) if self.model.is_partial else None
+        if stored is not None and self.is_of_relative(stored):
+            self.model.read(stored)
+
+    def is_of_relative(self, stored: Stored) -> bool:
+        """Return whether a class that stands for a part of the collection has to leave out a document."""
+        if not (self.model.is_partial and self.model.is_foreign(stored)):
+            return False
+        try:
+            self.model.read(stored)  # A view can.
+        except DocumentDoesNotFit:
+            return True
+        return False
 
     def require_readable_key(self, stored: Stored) -> None:
         """Raise DocumentDoesNotFit before an update whose result could not be read because of its key."""

@@ -46,7 +46,7 @@ def type_of(model: Model[Any]) -> Tree:
     """Return the type of a model's documents, which is None for dicts. Raises NeedsClient."""
     if not model.shapes:
         return None
-    if (encoded := _encoded_type(model)) is None:
+    if (encoded := _encoded_type(model)) is None or not model.owns_unmarked:
         raise NeedsClient
     return encoded
 

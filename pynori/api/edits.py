@@ -42,6 +42,9 @@ def are_possible(database: Connected) -> bool:
 
 def send(database: Connected, collection: str, plan: Plan, **candidates: Any) -> Edited | None:
     """Run an edit. `candidates` are fields of `Edit`."""
+    is_computed = any(type(tree) is not tuple or tree[0] != "value" for tree in plan.set.values())
+    if is_computed and plan.type is None and database.classes.former_names(collection):
+        return None
     plan.write_id = database.backend.new_write_id()
     try:
         encoded = msgspec.json.encode(plan)

@@ -15,9 +15,10 @@ import msgspec
 from pynori import limits
 from pynori.api import frameworks
 from pynori.api.document import Document, decode
+from pynori.api.homes import NO_HOMES
 from pynori.api.keys import Key, ids_for, is_same_id
 from pynori.api.mapping.decimals import has_decimals, read_exactly
-from pynori.api.models import model_of
+from pynori.api.models import Model, model_of
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Answer as Answer
@@ -52,12 +53,6 @@ def stale_index_error(name: str | None, options: Options) -> RequestTimeout:
 def received(text: msgspec.Raw) -> ReceivedDocument | None:
     """Return one document of a response, or None for the null that stands for a missing one."""
     return None if len(text) == len(b"null") else ReceivedDocument.of(text)
-
-
-def prefix_of(kind: type[Any]) -> str:
-    """Return the prefix of the ids in a class's default collection, such as `products/`."""
-    collection = model_of(kind).collection
-    return "" if collection is None else id_prefix(collection)
 
 
 def _read_as(kind: type[Any], stored: Stored) -> Any:
@@ -129,6 +124,8 @@ class Results[T]:
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
+        self.model: Model[Any] | None = None  # that of the collection, which knows the class of unmarked documents
+        self.homes = NO_HOMES  # where `related` looks for keys
         self._rql = rql
         self._count: Callable[[], int] = partial(int, answer.total_results)
         # Computes `total` in advance, for the asyncio API.
@@ -221,7 +218,7 @@ class Results[T]:
         """
         if id is None or id == "":
             return None
-        prefix = prefix_of(kind)
+        prefix = self.homes.prefix_of(kind)
         ids = ids_for(prefix, id) if prefix else [str(id)]
         texts = [self._included_texts.get(folded(full_id)) for full_id in ids]
         versions = (None if text is None else received(text) for text in texts)
@@ -229,7 +226,7 @@ class Results[T]:
             stored for full_id, stored in zip(ids, versions, strict=True) if stored and is_same_id(full_id, stored)
         ]
         if named:
-            # The class may be stored under another name than its default one, so any collection will do.
+            # A whole id may name a document of any collection.
             stored = next(
                 (stored for stored in named if folded(id_prefix(stored.collection)) == folded(prefix)), named[0]
             )
@@ -252,6 +249,7 @@ class Results[T]:
         results = Results(self._answer, target_model.convert, target_model.kind, self._rql)
         results._rows.read_part = target_model.convert
         results.read_related = self.read_related
+        results.homes = self.homes
         results._count = partial(getattr, self, "total")
         return results
 
@@ -312,7 +310,7 @@ class Results[T]:
             return texts
         from pynori.api.written_form import WrittenForms, written_form_test
 
-        model = model_of(self._kind)
+        model = self.model or model_of(self._kind)
         is_as_written = written_form_test(model)
         forms = WrittenForms(model)
         read = model.convert if self._are_parts_typed else model.read

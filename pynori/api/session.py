@@ -35,6 +35,7 @@ from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.increments import check_amounts
 from pynori.api.inline import NeedsThread, run_inline
 from pynori.api.keys import Key, are_same_ids, collision, is_key_of, is_same_id, number_taken
+from pynori.api.models import model_of
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.precedence import Precedence
 from pynori.api.query_guards import QueryGuards
@@ -229,10 +230,10 @@ class Session:
         return value
 
     def _collection(self, kind: Kind) -> Documents[Any]:
-        collection = kind if isinstance(kind, Collection) else collection_of(self._database, kind)
-        if not isinstance(kind, (Collection, str)):
-            self._database.bindings.warn_if_bound_elsewhere(collection.name)
-        return collection.documents
+        if isinstance(kind, Collection):
+            return kind.documents
+        name = None if isinstance(kind, str) else self._database.classes.homes.name_of(kind)
+        return collection_of(self._database, kind, name).documents
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         """Queue a load of the keys that the session does not know yet, and return a function that gives all their
@@ -378,6 +379,8 @@ class Session:
             self._guard(answer)
             query_results = Results(answer, partial(self._found, collection), collection.model.kind, event.text)
             query_results.read_related = self._related
+            query_results.model = collection.model
+            query_results.homes = self._database.classes.homes
             if guards is not None:
                 guards.guard_total_at_use(request, answer, query_results)
             iter(query_results)  # Build the objects now, so that the session tracks them.
@@ -419,7 +422,8 @@ class Session:
 
     def _related(self, kind: type[Any], stored: Stored) -> Any:
         name = stored.collection
-        collection = collection_of(self._database, kind, name) if kind not in (dict, Document) else name
+        given_name = None if name == model_of(kind).collection else name
+        collection = collection_of(self._database, kind, given_name) if kind not in (dict, Document) else name
         return self._object_at(self._collection(collection), folded(stored.id))
 
     def _later(self, question: Question) -> Callable[[], Response]:
@@ -612,6 +616,7 @@ class Session:
         self._warn_if_ended()
         if collection is not None and self._tracked_of(what) is None:
             documents = self._collection(collection)
+            documents.require_own_class(cast("Key", what))
             self._delete_id(documents.existing_id(cast("Key", what), is_for_write=True), documents.name)
         elif isinstance(what, str):
             self._require_id(what)

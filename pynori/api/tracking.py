@@ -76,6 +76,7 @@ class Tracked:
         self._metadata_source = value if isinstance(value, Document) else None  # A later put may replace `value`.
         self._has_kept_expiry = False  # The last save may have stored another expiry than that of `metadata`.
         self._saved: Members | None = None  # The `_state` when it was last read or saved. None if it never was.
+        self._stored_json = b""  # the version that was last read or saved
         self._unparsed: bytes | None = None  # the stored version, until `_baseline` is needed
         self._parsed: Baseline | None = None
         self._layout: Layout | None = None  # of the object at the time of `_saved`
@@ -88,7 +89,7 @@ class Tracked:
 
     def _note_version(self, text: bytes, state: Members, layout: Layout | None) -> None:
         """Record that a state of the object corresponds to this stored JSON."""
-        self._unparsed = text
+        self._stored_json = self._unparsed = text
         self._saved = state
         self._layout = layout
         self._is_assigned = False
@@ -168,6 +169,7 @@ class Tracked:
             metadata = merged_members(metadata, members_of(self._saved[METADATA]), members_of(metadata_now))
         keeps_expiry = self._has_kept_expiry and expiry_in(decode(self._saved[METADATA])) == expiry_in(self.metadata)
         body = body_of(members | {METADATA: metadata}, self.collection.name)
+        self.collection.refuse_hiding(self.id, self.collection.name, self._stored_json, body)
         return Command(self.id, body, self.expected, keeps_expiry=keeps_expiry)
 
     def _members(self) -> Members:

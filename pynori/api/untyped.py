@@ -21,7 +21,6 @@ from pynori.api.mapping import history
 from pynori.api.names import collection_of_id, plural
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
-from pynori.runtime.reporting.callers import warn_caller
 
 
 def encode_untyped(value: Any) -> bytes:
@@ -89,20 +88,17 @@ _TEXTS = (bytes, bytearray, memoryview, str)
 _MAPPINGS = (dict, Mapping)  # `isinstance` is much faster for dict than for Mapping.
 
 
-def _warn_of_lost_subclass(value: Any) -> None:
-    from pynori.api.mapping.instances import find_lost_subclass  # slow to import
+def _with_nested_marks(value: Any, text: bytes) -> bytes:
+    """Return the JSON of an object, as a typed collection writes it if a subclass in it needs its mark."""
+    from pynori.api.mapping.instances import dump_instance, find_lost_subclass, is_marked  # slow to import
 
-    if (kind := find_lost_subclass(value)) is not None:
-        warn_caller(
-            f"the {kind.__name__} in this {type(value).__name__} is stored without its class, and will be read as its "
-            f"base class. Put it through db.collection({type(value).__name__}), or decorate it with @pynori.marked()."
-        )
+    return text if find_lost_subclass(value) is None else to_json(dump_instance(value, False, is_marked))
 
 
 def _members_of_object(value: Any) -> Members | None:
     if not (text := encode_untyped(value)).startswith(b"{"):
         return None
     if text.find(b"{", 1) >= 0:
-        _warn_of_lost_subclass(value)
+        text = _with_nested_marks(value, text)
     members = members_of(text)
     return members | {METADATA: decode(bytes(members[METADATA]))} if METADATA in members else members

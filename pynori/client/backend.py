@@ -377,7 +377,8 @@ class ServerBackend(Backend):
         return msgspec.json.decode(reply.body, type=Catalog)
 
     def change_catalog(self, change: CatalogChange) -> None:
-        call = Call("POST", database_path(self.name, "/admin/catalog"), msgspec.json.encode(change))
+        path = "/catalog/classes" if change.is_only_of_classes else "/admin/catalog"
+        call = Call("POST", database_path(self.name, path), msgspec.json.encode(change))
         reply, _ = self.router.send(call, writes=True)
         if reply.status != 200:
             raise reply.error()

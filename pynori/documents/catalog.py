@@ -1,4 +1,4 @@
-"""The *catalog* says what the collections of a database declare: their unique rules and their value indexes.
+"""The *catalog* says what the collections of a database declare: their unique rules, value indexes and classes.
 
 It is the field `Catalog` of the database's record, and `CATALOG.md` describes it. An entry does not depend on the
 documents of its collection, and changes only by a `CatalogChange`. The client uses this module too, so it does not
@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pynori import limits
+from pynori.documents.classes import ClassRecord
 from pynori.documents.edits import Tree
 from pynori.documents.finds import INDEX_COLUMNS_MAX, ColumnReading
 from pynori.documents.unique_rules import Path, UniqueRule
@@ -76,6 +77,14 @@ class CatalogChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=
     passed: tuple[str, ...] = ()  # the names of rules under which no duplicates were found
     failed: tuple[str, ...] = ()  # the names of rules to remove, unless they have passed
     removed: tuple[str, ...] = ()  # the names of rules and indexes to remove
+    classes: ClassRecord | None = None  # to store, if the entry still has `replaced_classes`
+    replaced_classes: ClassRecord = ClassRecord()
+
+    @property
+    def is_only_of_classes(self) -> bool:
+        """Whether any program that may write documents may make this change."""
+        others = (self.rules, self.indexes, self.passed, self.failed, self.removed)
+        return self.classes is not None and not any(others)
 
 
 class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -84,6 +93,7 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
     rules: tuple[UniqueRule, ...] = ()
     unchecked: tuple[str, ...] = ()  # the names of rules whose older documents may have duplicates
     indexes: tuple[DeclaredIndex, ...] = ()
+    classes: ClassRecord = ClassRecord()
 
     @property
     def declarations(self) -> tuple[Declaration, ...]:
@@ -104,6 +114,8 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         """Return the entry that a change leads to. Raises InvalidArgument."""
         failed = set(change.failed).intersection(self.unchecked)
         entry = self._without({*change.removed, *failed})
+        if change.classes is not None and self.classes == change.replaced_classes:
+            entry = replace(entry, classes=change.classes)
         for rule in change.rules:
             entry = entry._with_rule(rule)
         for index in change.indexes:
@@ -181,6 +193,8 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         changed = Catalog(collections=entries)
         if change.rules or change.indexes:
             changed._validate_size(key)
+        if change.classes not in (None, ClassRecord()):
+            changed._validate_size_of_classes()
         return changed
 
     def with_all(self, declarations: Iterable[Declaration], *, are_checked: bool) -> Catalog:
@@ -197,13 +211,29 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
         """Return the catalog with the declarations of another database. A rule that has passed there stays so."""
         unchecked = [rule for rule in other.rules if rule.name in other.entry(rule.collection).unchecked]
         passed = [rule for rule in other.rules if rule not in unchecked]
-        return self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
+        catalog = self.with_all([*passed, *other.indexes], are_checked=True).with_all(unchecked, are_checked=False)
+        entries = dict(catalog.collections)
+        for key, entry in other.collections.items():
+            if entry.classes != ClassRecord():
+                own = catalog.entry(key)
+                entries[key] = replace(own, classes=own.classes.merged(entry.classes, key))
+        return Catalog(collections=entries)
 
     def validate(self) -> None:
         """Raise InvalidArgument or LimitExceeded unless changes could have led to this catalog."""
         for key, entry in self.collections.items():
             _validate_entry(key, entry)
         self._validate_size(*self.collections)
+        self._validate_size_of_classes()
+
+    def _validate_size_of_classes(self) -> None:
+        """They have a limit of their own, so that programs without an admin's rights cannot use up that for rules."""
+        records = {key: entry.classes for key, entry in self.collections.items()}
+        if len(msgspec.json.encode(records)) > limits.CATALOG_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"the classes in a catalog must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
+                "(CATALOG_SIZE_BYTES_MAX)"
+            )
 
     def _validate_size(self, *keys: str) -> None:
         for key in keys:
@@ -212,7 +242,9 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
                     f"collection '{key}' can declare at most {limits.COLLECTION_DECLARATIONS_MAX} unique rules and "
                     "indexes (COLLECTION_DECLARATIONS_MAX)"
                 )
-        if len(msgspec.json.encode(self)) > limits.CATALOG_SIZE_BYTES_MAX:
+        entries = self.collections.items()
+        declared = {key: replace(entry, classes=ClassRecord()) for key, entry in entries if entry.declarations}
+        if len(msgspec.json.encode(Catalog(collections=declared))) > limits.CATALOG_SIZE_BYTES_MAX:
             raise LimitExceeded(
                 f"the catalog of a database must have at most {limits.CATALOG_SIZE_BYTES_MAX} bytes "
                 "(CATALOG_SIZE_BYTES_MAX). Remove declarations that are no longer needed."

@@ -32,7 +32,8 @@ from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.recovery.copy_hold import is_unconfirmed_copy
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions, without_task_secrets
 from pynori.documents import collection_operations
-from pynori.embed.definitions import FolderDefinitions, read_configuration
+from pynori.embed.configuration import read_configuration
+from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of, server_indexes_of
 from pynori.embed.purging import Purger
 from pynori.embed.store import is_member_folder

@@ -1,14 +1,14 @@
-"""Stores the index definitions and the configuration of an embedded database.
+"""Stores the index definitions of an embedded database.
 
 A server keeps both in the database record, which is part of the cluster's state. A folder has two files instead:
-`indexes.json` for the definitions, and `configuration.json` for expiration, revisions and the like. The files of the
+`indexes.json` for the definitions, and `configuration.json` for the rest (`configuration.py`). The files of the
 indexes themselves are below `Indexes`.
 
 Definitions are changed by the cluster's own commands, which `_Change` runs against a minimal imitation of a record. The
 rules are thus the same as on a server.
 
 A folder in the data directory of a stopped server has no `indexes.json`. It uses that server's indexes, and reads each
-definition from the files of its index. Its configuration is the copy of the rules that the server has left there.
+definition from the files of its index.
 """
 
 from __future__ import annotations
@@ -22,25 +22,21 @@ import msgspec
 from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
+from pynori.embed.configuration import Versioned, read_versioned, write_versioned
 from pynori.embed.folder_files import (
-    CONFIGURATION,
     DEFINITIONS,
     INDEXES,
     NODE_TAG,
     data_directory_of,
     server_indexes_of,
 )
-from pynori.errors import Corrupt, OperationFailed, StorageFailed
+from pynori.errors import OperationFailed
 from pynori.indexes.folders import IndexFolders
 from pynori.indexes.read_only import ReadOnlyFolders
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.bound_folder import real_path
-from pynori.runtime.files.folders import RULES_FILE
 from pynori.security.keys import Key
-from pynori.security.sealed_files import read_file, replace_file
 
 DEFINITIONS_FORMAT = 2
-CONFIGURATION_FORMAT = 1
 COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
     "index.put": commands.put_together,
     "index.put_auto": commands.put_auto,
@@ -51,19 +47,11 @@ COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
 Table = dict[str, dict[str, Any]]
 
 
-class Saved(msgspec.Struct, rename="pascal"):
+class Saved(Versioned):
     """The content of `indexes.json`."""
 
-    format: int
-    indexes: Table = {}
-    auto_indexes: Table = {}
-
-
-class Configured(msgspec.Struct, rename="pascal"):
-    """The content of `configuration.json`."""
-
-    format: int
-    record: dict[str, dict[str, Any] | list[dict[str, Any]]]
+    indexes: Table = msgspec.field(default_factory=dict)
+    auto_indexes: Table = msgspec.field(default_factory=dict)
 
 
 class _Change:
@@ -99,7 +87,7 @@ class FolderDefinitions:
         self._analyzers: dict[str, str] = {}
         self._is_of_server = False
         if self._path is not None and filesystem.exists(self._path):
-            self._saved = _read(self._path, key, Saved, "define your indexes")
+            self._saved = read_versioned(self._path, key, Saved, DEFINITIONS_FORMAT, "define your indexes")
         elif directory is not None:
             self._is_of_server = data_directory_of(directory) is not None
             if self._is_of_server:
@@ -141,51 +129,11 @@ class FolderDefinitions:
                 "this folder belongs to a server, which stores its index definitions. Change them there."
             )
         if self._path is not None and saved != self._saved and not self._is_read_only:
-            _write(self._path, saved, self._key)
+            write_versioned(self._path, saved, self._key)
         self._saved = saved
         return 0, result
 
 
 def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
     """Write the index definitions of a folder that no process has open."""
-    _write(directory / DEFINITIONS, Saved(DEFINITIONS_FORMAT, static, automatic), key)
-
-
-def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
-    """Return the fields of a database record that are stored in a folder. Raises Corrupt or StorageFailed."""
-    if directory is None:
-        return {}
-    has_own = filesystem.exists(directory / CONFIGURATION)
-    if filesystem.exists(directory / RULES_FILE) and (not has_own or data_directory_of(directory) is not None):
-        from pynori.parts.rules_file import read_rules_file
-
-        return read_rules_file(directory, key)
-    if not has_own:
-        return {}
-    return _read(directory / CONFIGURATION, key, Configured, "configure the database").record
-
-
-def save_configuration(directory: Path, record: dict[str, Any], key: Key | None) -> None:
-    _write(directory / CONFIGURATION, Configured(CONFIGURATION_FORMAT, record), key)
-
-
-def _read[Stored: (Saved, Configured)](path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stored:
-    try:
-        saved = msgspec.json.decode(read_file(path, key), type=shape)
-    except OSError as error:
-        raise StorageFailed(f"{real_path(path)} cannot be read: {error.strerror}") from error
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Corrupt(f"{real_path(path)} is damaged: {error}. Delete it, and {repair} again.") from error
-    latest = DEFINITIONS_FORMAT if shape is Saved else CONFIGURATION_FORMAT
-    if not 1 <= saved.format <= latest:  # All have the same fields.
-        raise StorageFailed(
-            f"{real_path(path)} has format {saved.format}, but this version of Pynori reads format {latest}"
-        )
-    return saved
-
-
-def _write(path: Path, saved: Saved | Configured, key: Key | None) -> None:
-    try:
-        replace_file(path, msgspec.json.format(msgspec.json.encode(saved)), key)
-    except OSError as error:
-        raise StorageFailed(f"{real_path(path)} cannot be written: {error.strerror}") from error
+    write_versioned(directory / DEFINITIONS, Saved(DEFINITIONS_FORMAT, static, automatic), key)

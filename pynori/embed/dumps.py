@@ -26,7 +26,8 @@ from pynori.dumps.merging import merge_configuration, replaced_rules
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
-from pynori.embed.definitions import FolderDefinitions, read_configuration, save_configuration
+from pynori.embed.configuration import read_configuration, save_configuration
+from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.expiry import EmbeddedExpiry, has_expiration
 from pynori.embed.folder_files import data_directory_of
 from pynori.embed.folder_record import read_record

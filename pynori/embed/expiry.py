@@ -81,7 +81,7 @@ class EmbeddedExpiry:
 
 def has_expiration(directory: Path, key: Key | None) -> bool:
     """Return whether the configuration of a folder enables expiration. Raises Corrupt or StorageFailed."""
-    from pynori.embed.definitions import read_configuration  # slow to import
+    from pynori.embed.configuration import read_configuration  # slow to import
 
     configuration = read_configuration(directory, key).get("Expiration")
     return isinstance(configuration, dict) and not configuration.get("Disabled")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from pynori.documents.catalog import FIELD, Catalog
+from pynori.documents.catalog import FIELD, Catalog, CatalogChange
 from pynori.embed.folder_files import CONFIGURATION
 from pynori.errors import Corrupt, StorageFailed
 from pynori.runtime.files import filesystem
@@ -35,6 +35,17 @@ class FolderRecord(NamedTuple):
 
         return [operation.order.id for operation in operations_in(self.fields) if not operation.has_ended]
 
+    def save_change(self, change: CatalogChange, directory: Path | None, key: Key | None) -> FolderRecord:
+        """Durably change the catalog in a way that concerns neither the writer nor a part, and return the result."""
+        catalog = self.catalog.after(change)
+        fields = {**self.fields, FIELD: catalog.to_json()}
+        if directory is not None:
+            from pynori.embed.configuration import require_own_configuration, save_configuration
+
+            require_own_configuration(directory)
+            save_configuration(directory, fields, key)
+        return FolderRecord(fields, catalog)
+
 
 def read_record(directory: Path | None, database_id: str, key: Key | None) -> FolderRecord:
     """Return the record of a folder, or an empty one for a database in memory. Raises Corrupt or StorageFailed."""
@@ -42,7 +53,7 @@ def read_record(directory: Path | None, database_id: str, key: Key | None) -> Fo
     if directory is None:
         return FolderRecord(fields, Catalog())
     if any(filesystem.exists(directory / name) for name in (CONFIGURATION, RULES_FILE)):
-        from pynori.embed.definitions import read_configuration
+        from pynori.embed.configuration import read_configuration
 
         fields = read_configuration(directory, key)
     has_all_rules = True

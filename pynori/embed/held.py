@@ -65,6 +65,7 @@ from pynori.embed.store import MEMORY, open_store
 from pynori.errors import (
     DatabaseClosed,
     DocumentConflict,
+    OperationFailed,
     PynoriError,
     ReadOnly,
     from_engine,
@@ -642,6 +643,14 @@ class Held(Backend):
         return (self._record_at_open.catalog if parts is None else parts.catalog).only(collection)
 
     def change_catalog(self, change: CatalogChange) -> None:
+        if change.is_only_of_classes:  # The first put of a class does not start the parts.
+            with self._loading:
+                self._check_open()
+                if not self._record_at_open.has_all_rules:  # A stored catalog would hide the missing ones.
+                    raise OperationFailed("the classes cannot be recorded while the index definitions are damaged")
+                if self._parts is None:
+                    self._record_at_open = self._record_at_open.save_change(change, self._directory, self.key)
+                    return
         self.parts().configure(CATALOG, msgspec.to_builtins(change))
 
     @with_our_errors

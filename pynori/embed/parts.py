@@ -33,7 +33,7 @@ from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.time_rules import deleter_of
-from pynori.embed.definitions import save_configuration
+from pynori.embed.configuration import require_own_configuration, save_configuration
 from pynori.embed.folder_files import data_directory_of
 from pynori.embed.loop_call import LoopCall
 from pynori.embed.under_gevent import refuse_partial_patch
@@ -205,8 +205,7 @@ class EmbeddedParts:
         if field not in CONFIGURATIONS:
             raise InvalidArgument(f"the field must be one of {', '.join(CONFIGURATIONS)}, got {field!r:.60}")
         checked = CONFIGURATIONS[field](value) if field != CATALOG else None  # That takes only changes.
-        if self.belongs_to_server:
-            raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
+        require_own_configuration(self.database.directory)
 
         async def change() -> None:
             new = PARTIAL_CHANGES[field](self._record.get(field), value) if field in PARTIAL_CHANGES else checked

@@ -30,7 +30,8 @@ from pynori.cluster.state.backed_up_records import MISSING_SECRETS
 from pynori.documents.database import REPLICATION_POSITION
 from pynori.documents.horizons import POSITIONS, positions_under
 from pynori.dumps.catalog import is_set
-from pynori.embed.definitions import save_configuration, save_definitions
+from pynori.embed.configuration import save_configuration
+from pynori.embed.definitions import save_definitions
 from pynori.embed.folder_files import INDEXES, data_directory_of
 from pynori.embed.merged_shards import merge_shards
 from pynori.embed.store import make_store, open_store

@@ -55,7 +55,8 @@ def _find_old_rules(folder: EmbeddedFolder) -> Work | None:
 
 
 def _move_rules(folder: EmbeddedFolder) -> None:
-    from pynori.embed.definitions import FolderDefinitions, read_configuration, save_configuration, save_definitions
+    from pynori.embed.configuration import read_configuration, save_configuration
+    from pynori.embed.definitions import FolderDefinitions, save_definitions
     from pynori.upgrade.parts import rules_in_indexes, with_rules_of_indexes
 
     directory, key = folder

@@ -1,5 +1,7 @@
 """Unique rules, upserts and edits work together with permissions, encryption and backups."""
 
+from dataclasses import make_dataclass
+
 import pytest
 
 import pynori
@@ -71,6 +73,20 @@ def test_a_reader_changes_nothing_and_a_writer_cannot_declare(node):
         with pytest.raises(Forbidden):
             db.collection("Tags", unique=["name"]).put({"name": "a"})
         check_writes(jobs_of(db))
+
+
+def test_a_writer_records_a_base_class_but_no_rule_beside_it(node):
+    user = make_dataclass("User", [("name", str)])
+    admin = make_dataclass("Admin", [], bases=(user,))
+    writer = node.bearer(own="ReadWrite")
+    with connect(node, "own", writer) as db:
+        key = db.collection(user, "People").put(user("ada"))
+    with connect(node, "own", node.bearer(own="Read")) as db:
+        assert db.collection(admin, "People").where().count() == 0
+        assert db.collection(admin, "People", base=admin)[key] == admin("ada")
+        assert [base.name for base in db.backend.catalog().entry("People").classes.bases] == ["User"]
+    change = {"Collection": "People", "Classes": {}, "Removed": ["Unique/People/name"]}
+    writer.call("POST", "/databases/own/catalog/classes", change, 400)
 
 
 @pytest.mark.parametrize("key", [None, bytes(range(32))], ids=["plain", "encrypted"])

@@ -237,7 +237,7 @@ def define(monkeypatch):
 
 def test_classes_with_one_name_are_not_confused(memory, define):
     user = define("users", "name: str = ''")
-    events = memory.collection(user.__base__)
+    events = memory.collection(user.__base__, subclasses=[user])
     key = events.put(user("ada"))
     order = define("orders", "total: int = 0")
     assert events[key] == user("ada")
@@ -250,7 +250,7 @@ def test_classes_with_one_name_are_not_confused(memory, define):
 
 def test_a_class_can_be_defined_again(memory, define):
     old = define("notebook", "name: str; age: int")
-    events = memory.collection(old.__base__)
+    events = memory.collection(old.__base__, subclasses=[old])
     key = events.put(old("ada", 1))
     new = define("notebook", "name: str")
     assert events[key] == events[events.put(new("ada"))] == new("ada")
@@ -261,7 +261,7 @@ def test_a_class_can_be_defined_again(memory, define):
 def test_the_classes_of_a_factory_are_told_apart_or_refused(memory):
     base = make_dataclass("Event", [])
     hidden, *kinds = (make_dataclass("Created", [(name, int, 0)], bases=(base,)) for name in "aab")
-    events = memory.collection(base)
+    events = memory.collection(base, subclasses=kinds)
     assert all(events[events.put(kind(1))] == kind(1) for kind in kinds)
     with pytest.raises(InvalidArgument, match="same mark"):
         events.put(hidden(1))

@@ -158,7 +158,7 @@ def test_an_untyped_put_takes_neither_a_protocol_nor_type_arguments_for_a_lost_s
     memory.put("rows/2", pydantic.create_model("Row", box=(Box, ...))(box=Box[int](content=1)))
 
 
-def test_an_untyped_put_warns_of_a_nested_subclass_that_it_does_not_mark(memory):
-    memory.put("logs/1", Log([Event("ada")]))
-    with pytest.warns(RuntimeWarning, match="the Click in this Log is stored without its class"):
-        memory.put("logs/1", Log([Click("ada")]))
+def test_an_untyped_put_marks_a_nested_subclass(memory):
+    log = Log([Event("ada"), Click("bob", 2)])
+    memory.put("logs/1", log)
+    assert memory.collection(Log)[1] == log

@@ -49,8 +49,8 @@ def test_a_field_is_widened(memory, make):
     with pytest.raises(errors.DocumentDoesNotFit, match="fits A and B"):
         wide.get(2)
     first, second = (make(name, [("n", int)]) for name in "CD")
-    with pytest.warns(RuntimeWarning, match="fits C and D"):
-        assert memory.collection(make("Plain", [("entry", first | second)]), "Rows")[2].entry == first(n=1)
+    with pytest.raises(errors.DocumentDoesNotFit, match="fits C and D"):
+        memory.collection(make("Plain", [("entry", first | second)]), "Rows").get(2)
 
 
 @pytest.mark.parametrize(
@@ -81,13 +81,6 @@ def test_list_items_do_not_lose_marks_in_silence(memory):
         memory.migrate(migrations)
     memory.migrate([Migration("change", "Rows", lambda row: {"entries": [{"@class": None, "cents": 2}]})])
     assert memory.get("rows/1") == {"entries": [{"cents": 2}]}
-
-
-def test_a_session_warns_of_a_class_with_another_collection(memory):
-    memory.collection(Debit, "Rows")
-    with memory.session() as session, pytest.warns(RuntimeWarning, match="opened as 'Rows'"):
-        session.put(Debit(1))
-    assert list(memory.collection(Debit)) == [Debit(1)]
 
 
 def test_a_failed_visit_of_a_dry_run_leaves_no_state(memory):
@@ -239,11 +232,10 @@ def test_a_union_that_the_model_resolves_is_read(memory):
     assert (row.converted.n, row.chosen) == (1, other(n=2))
 
 
-@pytest.mark.filterwarnings("error")
-def test_a_guess_of_pydantic_raises_where_warnings_are_errors(memory):
+def test_a_guess_of_pydantic_is_refused(memory):
     first, second = (model(name, [("n", int)]) for name in "AB")
     memory.put("rows/1", {"entry": {"n": 1}})
-    with pytest.raises(RuntimeWarning, match="fits A and B"):
+    with pytest.raises(errors.DocumentDoesNotFit, match="fits A and B"):
         memory.collection(model("Row", [("entry", first | second)])).get(1)
 
 

@@ -317,7 +317,7 @@ def test_a_class_reads_a_sibling_that_has_all_its_fields(db: pynori.Database) ->
     class Admin(User):
         level: int = 1
 
-    key = db.collection(User).put(StoredUser(name="Ada", password="secret"))
+    key = db.collection(User, subclasses=[StoredUser]).put(StoredUser(name="Ada", password="secret"))
     public, admins = db.collection(PublicUser, "Users"), db.collection(Admin, "Users")
     named = public.where(public.fields.name == "Ada")
     assert [public.get(key)] == list(public) == list(named) == [PublicUser(name="Ada")]

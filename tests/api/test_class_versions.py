@@ -36,7 +36,7 @@ class Parcel:
 def test_a_subclass_that_changes_a_default_keeps_the_former_names(subclass):
     with pynori.open("mem://") as db:
         id = db.collection("Things").put({"ttl": 365})
-        things = db.collection(subclass, "Things")
+        things = db.collection(subclass, "Things", base=subclass)
         assert things[id].days == 365
         assert things.where(things.fields.days == 365).count() == 1
 

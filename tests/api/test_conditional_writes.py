@@ -276,7 +276,7 @@ class ShownPerson(Person):
 
 
 def test_results_are_converted_and_copied(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    people, rows = memory.collection(Person), memory.collection("People")
+    people, rows = memory.collection(Person, subclasses=[StoredPerson]), memory.collection("People")
     people.put_many([StoredPerson("Ada", "secret")] * 3)
     assert people.where().limit(1).all().of(ShownPerson) == [ShownPerson("Ada")]
     monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)

@@ -265,6 +265,8 @@ def test_each_call_is_one_request(url, requests_of, kind):
         assert rows.where(fields.n > 30).delete() == 1
         rows.update(ids[0], tags=fields.tags.appending("b"))
         rows.update(ids[0], tags=fields.tags.removing("a"))
+        if kind is dict:  # Its first computed update reads the former names.
+            assert sent.pop(1) == "catalog"
         assert sent == ["bulk_docs/edit"] * 11 and db.get(ids[0])["tags"] == ["b"]
         stored = [(row["n"], row["s"], row["box"]["size"]) for row in db.scan(prefix="rows/")]
         assert stored == [(1, "first", 5), (20, "new", 1), (3, "new", 1), (5, "claimed", 1)]
@@ -391,7 +393,7 @@ def test_an_increment_in_a_class_with_a_subclass_is_one_request(url, requests_of
         cap: int = 9
 
     with pynori.open(url) as db:
-        meters = db.collection(Meter)
+        meters = db.collection(Meter, subclasses=[CappedMeter])
         plain, capped = meters.put_many([Meter(), CappedMeter()])
         sent = requests_of(db)
         assert meters.increment(plain, reading=2) == Meter(2)

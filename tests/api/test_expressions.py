@@ -80,7 +80,8 @@ def test_the_documents_of_another_class_are_left_alone(memory: pynori.Database) 
     memory.collection(Fish | Bird, "Zoo").put(Fish())
     memory.collection(Bird, "Zoo").put(Bird())
     fishes = memory.collection(Fish, "Zoo")
-    assert fishes.where(fishes.fields.fed == False).delete() == 1 and len(fishes) == 1  # noqa: E712
+    assert fishes.where(fishes.fields.fed == False).delete() == 1  # noqa: E712
+    assert list(memory.collection(Fish | Bird, "Zoo")) == [Bird()]
 
 
 class Job(pydantic.BaseModel):

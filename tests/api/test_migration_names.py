@@ -203,7 +203,7 @@ class Log:
 
 
 def test_a_rename_does_not_take_the_field_of_a_related_class(memory):
-    events = memory.collection(Event)
+    events = memory.collection(Event, subclasses=[Paid])
     key = events.put(Paid(tier="gold"))
     with pytest.raises(InvalidArgument, match=r"would hide the value of Paid\.tier.*tests '@class'"):
         memory.migrate([Migration("plan", events, Rename("tier", "plan"))])

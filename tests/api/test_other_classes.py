@@ -104,7 +104,7 @@ def test_a_write_by_condition_spares_an_unknown_class(db):
     paper = make_dataclass("Paper", [("user", str)])
     invoice = make_dataclass("Invoice", [("paid", int, 0)], bases=(paper,))
     key = db.collection("Papers").put({"@class": "FormerBill", "user": "a", "paid": 1})
-    papers = db.collection(paper)
+    papers = db.collection(paper, subclasses=[invoice])
     papers.put(invoice("z", paid=1))
     unpaid = papers.where(papers.fields.paid != 1)
     for write in (unpaid.delete, unpaid.limit(1).delete, lambda: unpaid.update(user="c")):

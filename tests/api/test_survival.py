@@ -148,7 +148,7 @@ def test_classes_that_their_libraries_would_not_keep(memory: pynori.Database) ->
     home._secret = 5
     with pytest.raises(errors.DocumentDoesNotFit, match="_secret"):
         homes.put(home)
-    logins, pets = memory.collection(Login), memory.collection(Cat | Dog)
+    logins, pets = memory.collection(Login), memory.collection(Cat | Dog, subclasses=[Puppy])
     assert logins[logins.put(Login("abc"))].hashed == "cba"
     assert pets.get_many(pets.put_many(animals := [Dog("a"), Cat("b"), Puppy("c", 1)])) == animals
     assert pets.name == "CatsAndDogs" and pets.where(pets.fields.age == 1).all() == animals[2:]

@@ -90,7 +90,7 @@ def test_generated_classes_come_back_exactly_or_with_notice(memory, library, edi
     for seed in range(90):
         kind, make = random_family(random.Random(seed), seed % 3)
         objects = [make() for _ in range(3)]
-        rows = memory.collection(kind, f"Rows{seed}")
+        rows = memory.collection(kind, f"Rows{seed}", subclasses=kind.__subclasses__())
         ids = rows.put_many(objects)
         results = rows.query()
         with warnings.catch_warnings(record=True) as caught:

@@ -104,7 +104,7 @@ def test_a_factory_gives_a_rule_no_default(memory):
     row = row_class(("v", UUID, field(default_factory=uuid4)))
     assert memory.collection(row, unique=["v"]).put(row())
     with pytest.raises(InvalidArgument, match="computes another value"):
-        memory.collection(row_class(("day", date, field(default_factory=date.today))), unique=["day"])
+        memory.collection(row_class(("day", date, field(default_factory=date.today))), "Rows", unique=["day"])
 
 
 def test_a_stored_value_that_a_validator_changes_is_refused_unless_the_rule_covers_that(memory):

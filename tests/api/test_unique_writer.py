@@ -17,7 +17,7 @@ from pynori.api.collection import collection_of
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.unique_rules import FieldReading, FieldType, UniqueRule, value_under
-from pynori.embed.definitions import read_configuration, save_configuration
+from pynori.embed.configuration import read_configuration, save_configuration
 from pynori.embed.store import open_store
 from pynori.errors import DuplicateValue, InvalidArgument
 from pynori.runtime.time.clock import SystemClock

@@ -120,9 +120,9 @@ def test_no_nested_value_or_column_of_a_subclass_is_dropped_in_silence(memory, c
 
 def test_the_table_of_a_family_gives_no_warning(memory):
     objects = [Payment(Address("1")), Card(stops=[Address("2")], last4="1234")]
-    payments = memory.collection(Payment)
+    payments = memory.collection(Payment, subclasses=[Card])
     payments.put_many(objects)
-    copies = memory.collection(Payment, "Copies")
+    copies = memory.collection(Payment, "Copies", subclasses=[Card])
     with warnings.catch_warnings(action="error"):
         copies.put_many(payments.query().to_pandas())
     assert list(copies) == objects

@@ -9,7 +9,7 @@ from pynori_core.documents import Batch
 import pynori
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.kinds import Flag
-from pynori.embed.definitions import read_configuration, save_configuration
+from pynori.embed.configuration import read_configuration, save_configuration
 from tests.backup.test_commands import run as command
 from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.http.conftest import Api

@@ -7,6 +7,7 @@ import signal
 import socket
 import threading
 from contextlib import closing, contextmanager
+from dataclasses import make_dataclass
 from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
@@ -257,6 +258,8 @@ def test_a_node_without_a_majority_still_opens_what_it_serves(tmp_path):
         for url in urls:
             with pynori.open(url, timeout=1) as db:
                 assert db.get("things/a") is not None
+                notes = db.collection(make_dataclass("Note", [("text", str)]))  # Its class cannot be recorded.
+                assert notes[notes.put({"text": "a"}, id="notes/a")].text == "a"
 
 
 def test_a_handle_goes_on_through_all_that_leaves_its_database_the_same(server):

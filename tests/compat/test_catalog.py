@@ -8,6 +8,7 @@ import pytest
 
 import pynori
 from pynori.client.http import HttpClient
+from pynori.documents.classes import BaseClass, ClassRecord, FormerName
 from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.definitions import save_definitions
 from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation
@@ -27,6 +28,9 @@ def test_the_golden_rules_file_is_enforced(tmp_path):
         unique = {"Unique/Users/login.email/shop.ignore-case": ("login.email", "shop"), "Unique/Users/at": ("at",)}
         unique["Unique/Users/badge/floor"] = ("badge", "floor")
         assert db.catalog() == {"Users": (unique, {"Values/Users/shop/-age": ("shop", "-age")})}
+        user = BaseClass("User", "app", ("at", "login", "shop"), ("Model",))
+        classes = ClassRecord((user,), ("Person",), ("Admin",), (FormerName(("login",), "name"),))
+        assert db.backend.catalog().entry("Users").classes == classes
         users = db.collection("Users")
         users.put({"shop": 1, "login": {"email": "ada"}, "at": "2026-01-01T12:00:00Z"})
         for duplicate in ({"shop": 1, "login": {"email": "ADA"}}, {"shop": 2, "at": "2026-01-01T13:00:00+01:00"}):

@@ -125,6 +125,7 @@ def unique_values_and_edits(caller):
     assert not caller.get("unique/suspects", rule=UNIQUE_RULE.name)["Ids"]
     (owner,) = caller.get("docs", id=id)["Results"]
     assert owner["Count"] == 2
+    caller.call("POST", "catalog/classes", {"Collection": "Logins", "Classes": {}})
     return stable([owner, caller.get("catalog")])
 
 

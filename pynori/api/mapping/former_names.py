@@ -152,7 +152,7 @@ class CurrentForm:
             candidates.extend(filter(shape_of, fitting))
         classes = list(filter(None, map(shape_of, candidates)))
         try:
-            return candidates[classes.index(choose_member(records, classes, members))]
+            return candidates[classes.index(choose_member(classes, members))]
         except AmbiguousObject:
             return Any
 

@@ -227,7 +227,7 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
                 with suppress(Exception):  # The code of a class may refuse the object of another in any way.
                     values.append(loader(text))
                     fitting.append(shape)
-        return values[fitting.index(choose_member(records, fitting, split_object(text)))]
+        return values[fitting.index(choose_member(fitting, split_object(text)))]
 
     def load(text: bytes) -> Any:
         if takes_none and text == b"null":
@@ -291,7 +291,7 @@ class RecordLoader:
         let_vectors_compare(shape)
 
     def check_unions(self, members: dict[str, msgspec.Raw]) -> None:
-        """Warn, or raise AmbiguousObject, where pydantic would guess the class of an object."""
+        """Raise AmbiguousObject where pydantic would guess the class of an object."""
         for name in self._unions & members.keys():
             text = bytes(members[name])
             if b"{" not in text or CLASS_SUFFIX in text:  # `load` reads a value with marks itself.

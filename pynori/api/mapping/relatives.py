@@ -2,7 +2,8 @@
 `Dog`.
 
 A document names its class in the property `@class`. If that names a relative of the class that reads it, the document
-belongs to the relative. `marks.py` decides about any other name.
+belongs to the relative. `marks.py` decides about any other name, and `base_classes.py` about a document
+without one.
 
 Two classes are relatives if they derive from a common base with fields, or are members of one union. A union counts if
 the program has opened a collection for it, or if it has a name in the module of one of its members.
@@ -90,6 +91,18 @@ def is_view_of(view: Shape, relative: str) -> bool:
 def has_base(kind: type) -> bool:
     """Return whether a class derives from one with fields, as which its objects could be read."""
     return any(shape is not None and shape.fields for shape in map(_shape_or_none, kind.__mro__[1:]))
+
+
+def ancestors_of(declared: Sequence[Shape]) -> list[Shape]:
+    """Return the classes with fields from which some classes derive, other than these and their subclasses."""
+    own = tuple(shape.of for shape in declared)
+    bases = (base for kind in own for base in kind.__mro__[1:-1] if not issubclass(base, own))
+    return [shape for shape in map(_shape_or_none, dict.fromkeys(bases)) if shape is not None and shape.fields]
+
+
+def is_in_union(kind: type) -> bool:
+    """Return whether a class is a member of a known union with one that is not its subclass."""
+    return any(not issubclass(partner, kind) for partner in _partners_of({kind}))
 
 
 def _partners_of(classes: set[type]) -> set[type]:

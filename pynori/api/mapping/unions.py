@@ -1,4 +1,4 @@
-"""Decides which member of a union reads an object without a mark. **Invariant:** it is never guessed in silence."""
+"""Decides which member of a union reads an object without a mark. **Invariant:** it is never guessed."""
 
 from __future__ import annotations
 
@@ -6,11 +6,9 @@ from collections.abc import Collection, Sequence
 from typing import Annotated, Any, get_args, get_origin
 
 from pynori.api.mapping.contents import content_of
-from pynori.api.mapping.history import has_declared_mark
 from pynori.api.mapping.relatives import tag_of
 from pynori.api.mapping.shapes import FieldShape, Shape, bare, options_of, shape_of
 from pynori.api.mapping.type_variables import expand
-from pynori.runtime.reporting.callers import warn_caller
 
 
 class AmbiguousObject(ValueError):
@@ -71,21 +69,16 @@ def is_guessed(model: Shape, field: FieldShape) -> bool:
     return any(map(has_untagged_union, _kinds_of(model, field)))
 
 
-def choose_member(members: Sequence[Shape], fitting: Sequence[Shape], names: Collection[str]) -> Shape:
+def choose_member(fitting: Sequence[Shape], names: Collection[str]) -> Shape:
     """Return the class for an object with these properties, among those that it fits. Raises AmbiguousObject."""
     if len({shape.of for shape in fitting}) == 1 or all(shape.library == "typed dict" for shape in fitting):
         return fitting[0]
     counts = [count_known(shape, names) for shape in fitting]
     closest = [shape for shape, count in zip(fitting, counts, strict=True) if count == max(counts)]
-    titles = " and ".join(shape.of.__name__ for shape in fitting)
-    message = f'an object without a mark fits {titles}. Set "@class" in the old objects with a migration.'
-    if any(has_declared_mark(shape.of) for shape in members):
-        if len(closest) > 1:
-            raise AmbiguousObject(message)
-        return closest[0]
-    if closest != [fitting[0]]:
-        warn_caller(f"{message} Until then, their class is guessed.")
-    return fitting[0]
+    if len(closest) > 1:
+        titles = " and ".join(shape.of.__name__ for shape in closest)
+        raise AmbiguousObject(f'an object without a mark fits {titles}. Set "@class" in old objects with a migration.')
+    return closest[0]
 
 
 def count_known(shape: Shape, names: Collection[str]) -> int:

@@ -68,7 +68,10 @@ class MigrationStep:
         model: Model[Any] = DICTS if isinstance(value, Mapping) else model_of(type(value))
         copy = self._find_target(id)
         if copy.document is None:
-            collection = collection or model.collection or collection_of_id(id)
+            homes = self._workspace.source.database.classes.homes
+            collection = collection or (
+                collection_of_id(id) if model is DICTS else homes.name_of(model.kind) or model.collection
+            )
         elif not replace:
             raise AlreadyExists(f"document '{id}' already exists. Change the result of get(), or pass replace=True.")
         elif collection and folded(collection) != folded(copy.collection):

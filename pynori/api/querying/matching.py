@@ -470,12 +470,13 @@ class Matching[T]:
         ).results
 
     def marked_as_others(self) -> Clause:
-        """Return a clause for the documents whose `@class`, or whose msgspec tag, may name another class."""
+        """Return a clause for the documents that may be of another class, by their mark, its absence or their tag."""
         model = self.documents.model
         own_marks: dict[str, list[Any]] = {CLASS: sorted(model.own_names())}
         for name, tag in model.library_tags():
             own_marks.setdefault(name, []).append(tag)
-        return any_of(*(_has_other_value(name, marks) for name, marks in own_marks.items()))
+        unmarked = NEVER if model.owns_unmarked else negated(Clause(f"exists({escaped(name_in_rql(CLASS))})", ()))
+        return any_of(unmarked, *(_has_other_value(name, marks) for name, marks in own_marks.items()))
 
     @property
     def is_scan(self) -> bool:

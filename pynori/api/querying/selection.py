@@ -67,7 +67,7 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, any_of, escaped
 from pynori.api.querying.sort_keys import SortKey
 from pynori.api.querying.summaries import Summary
 from pynori.api.records import metadata_of
-from pynori.api.results import Answer, Results, prefix_of
+from pynori.api.results import Answer, Results
 from pynori.api.shield import Shield
 from pynori.api.write_order import ordered
 from pynori.documents.edits import Plan
@@ -192,7 +192,8 @@ class Selection[T]:
 
         `Results.related` returns them. In a session, so does `get`, without a request. `of` is the class of keys.
         """
-        includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
+        prefix = "" if of is None else self._documents.database.classes.homes.prefix_of(of)
+        includes = (Include(self._path(field), prefix) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
 
     def skip_invalid(self) -> Selection[T]:
@@ -211,6 +212,7 @@ class Selection[T]:
         documents, options = self._documents, self._documents.database.options
         if writes and self._query.shard_context and not self._query.conditions:
             raise InvalidArgument("a shard context is not a filter, so an update or a delete also needs a condition")
+        documents.model.prepare(writes)
         conditions = self._query.conditions + more
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
@@ -291,6 +293,8 @@ class Selection[T]:
             [row.text for row in rows], included, len(rows), last_response.index_name, last_response.is_stale
         )
         results = Results(answer, model.read, model.kind)
+        results.model = model
+        results.homes = self._documents.database.classes.homes
         if self._scope is not None or builtins.all(map(_fits, rows)):
             results.know(self._objects_of(rows))
         else:
@@ -576,6 +580,7 @@ class Selection[T]:
         """Return the edit with which the writer can do the work of this call, if there is one."""
         if self._scope is not None:
             return None
+        self._documents.model.prepare(writes=True)
         return ConditionalEdit.of(self._documents, AllOf.of(*self._query.conditions), make_plan)
 
     def _check_classes(self, matching: Matching[T]) -> None:

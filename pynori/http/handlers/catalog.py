@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
+from pynori.documents.catalog import read_change
+from pynori.errors import InvalidArgument, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.parts.catalog import changed_catalog
@@ -11,7 +13,7 @@ from pynori.server.parts.catalog import change_catalog
 
 
 def get(request: Request) -> Response:
-    """Return the unique rules and the declared indexes of all collections, or of one `collection`."""
+    """Return the unique rules, declared indexes and classes of all collections, or of one `collection`."""
     return json_response(request.open_database().catalog.current.only(request.text("collection")))
 
 
@@ -22,3 +24,13 @@ async def change(request: Request) -> Response:
     index = await request.server.state.records.update(request.database_name, partial(change_catalog, changed))
     await opened.rules_file.finish()
     return json_response({"RaftCommandIndex": index})
+
+
+async def change_classes(request: Request) -> Response:
+    """Record the classes, marks and former names of one `Collection`."""
+    if not read_change(request.json_object()).is_only_of_classes:
+        raise InvalidArgument("the change must have only Classes. Send rules and indexes to /admin/catalog.")
+    driver = request.server.state.driver
+    if driver.is_cut_off and not driver.is_alone:  # A write is waiting, and can do without the record.
+        raise OperationFailed("the classes cannot be recorded, because this node does not reach a majority")
+    return await change(request)

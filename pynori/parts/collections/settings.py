@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog, CatalogChange, Declaration
+from pynori.documents.classes import ClassRecord
 from pynori.errors import InvalidArgument
 from pynori.parts import compression, schemas
 from pynori.parts.catalog import catalog_of
@@ -98,11 +99,25 @@ def copy_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
     return changed
 
 
+def copy_classes(record: Record, old_name: str, new_name: str, is_merge: bool) -> dict[str, Any]:
+    """Give the new name the classes of the old one. Raises InvalidArgument if a merge would mix them up."""
+    catalog = catalog_of(record)
+    moved, present = catalog.entry(old_name).classes, catalog.entry(new_name).classes
+    if is_merge:  # The documents that are there need not be of the base class of the others.
+        moved = present.merged(moved if present.bases else replace(moved, bases=(), former_bases=()), new_name)
+    elif not moved.bases:
+        moved = present.merged(moved, new_name)
+    return _catalog_field(record, catalog.after(CatalogChange(new_name, classes=moved, replaced_classes=present)))
+
+
 def move_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
-    """As `copy_rules`, and leave none to the old name."""
+    """As `copy_rules`, and leave neither rules nor classes to the old name."""
     changed = copy_rules(record, old_name, new_name)
     names = tuple(declaration.name for declaration in catalog_of(record).entry(old_name).declarations)
-    changed |= remove_declarations({**record, **changed}, old_name, names)
+    catalog = catalog_of({**record, **changed})
+    classes = catalog.entry(old_name).classes
+    removal = CatalogChange(old_name, removed=names, classes=ClassRecord(), replaced_classes=classes)
+    changed |= _catalog_field({**record, **changed}, catalog.after(removal))
     if schema_of(record, old_name) is not None:
         changed |= _schema_field({**record, **changed}, old_name, None)
     return changed

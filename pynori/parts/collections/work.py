@@ -194,8 +194,14 @@ class StageWork:
         changed = settings.copy_rules(record, self._old_name, self._new_name)
         return changed if is_merge else changed | settings.copy_settings(record, self._old_name, self._new_name)
 
+    def _copies_with_classes(self, record: Mapping[str, Any], is_merge: bool) -> dict[str, Any]:
+        """Unlike the other copies, those of the classes need no admin."""
+        changed = self._copies(record, is_merge)
+        return changed | settings.copy_classes({**record, **changed}, self._old_name, self._new_name, is_merge)
+
     def _check_copies(self, record: Mapping[str, Any], is_merge: bool) -> None:
         """Raise now what copying the rules and settings would raise later."""
+        settings.copy_classes(record, self._old_name, self._new_name, is_merge)
         needs_admin = bool(self._copies(record, is_merge)) or settings.has_rules(record, self._old_name)
         if needs_admin and not self._operation.is_by_admin:
             raise Forbidden(f"{self._order.title} moves rules or settings, which needs an admin of the database")
@@ -228,7 +234,7 @@ class StageWork:
         if not operation.is_merge:
             await self._copy_migrations()
         advanced = replace(operation, stage=Stage.WRITING)
-        await self._advance(lambda record: (advanced, self._copies(record, operation.is_merge)))
+        await self._advance(lambda record: (advanced, self._copies_with_classes(record, operation.is_merge)))
 
     async def _try_moves(self, validates: bool) -> None:
         """A shard's writer sees only its own documents, so the values that it would take go to the others too."""

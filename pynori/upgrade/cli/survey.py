@@ -21,7 +21,8 @@ from pynori.cli.keys import given_key, key_of
 from pynori.cluster.consensus.store import Tables, read_tables
 from pynori.cluster.model import records
 from pynori.cluster.model.sharding import SEPARATOR, Shard, is_shard
-from pynori.embed.definitions import FolderDefinitions, read_configuration
+from pynori.embed.configuration import read_configuration
+from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.folder_files import INDEXES, NODE_TAG, data_directory_of
 from pynori.errors import Corrupt, InvalidArgument, StorageFailed, WrongKey
 from pynori.indexes.folders import IndexFolders, Owner, read_owner

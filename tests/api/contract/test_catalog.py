@@ -1,5 +1,7 @@
 """What a collection declares is stored in the database, checked, and listed."""
 
+from dataclasses import make_dataclass
+
 import pytest
 
 import pynori
@@ -38,3 +40,12 @@ def test_a_rule_whose_program_ended_before_its_check_is_checked_by_the_next(db: 
         connect().collection("Items", unique=["sku"])
     with pytest.raises(errors.DuplicateValue, match="must be unique"):
         db.collection("Items").put({"sku": 1})
+
+
+def test_another_program_knows_the_base_class(connect):
+    user = make_dataclass("User", [("name", str)])
+    admin = make_dataclass("Admin", [("level", int, 1)], bases=(user,))
+    users = connect().collection(user, "People", subclasses=[admin])
+    users.put_many([user("ada"), admin("root")])
+    assert connect().collection(admin, "People").where().delete() == 1
+    assert list(users) == [user("ada")]

@@ -1,0 +1,240 @@
+"""Keeps the catalog's record of each collection's classes up to date with the classes that one handle uses.
+
+Opening a collection sends no request. Its `CollectionModel` calls this module at its first read, at its first write and
+at the first object of each subclass. `base_classes.py` interprets the record.
+
+A program that cannot change the record goes on without that. It then stores an unmarked object only where every later
+program would take it for the same class, or refuse it.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from pynori import limits
+from pynori.api.base_classes import OWN, UNKNOWN, base_class_of, find_unmarked, is_among, refuse_namesake
+from pynori.api.collection_model import CollectionModel, Use
+from pynori.api.hidden_values import with_former_names
+from pynori.api.homes import Homes
+from pynori.api.inline import require_thread
+from pynori.api.mapping.history import has_declared_mark, marks_of
+from pynori.api.mapping.marks import CLASS
+from pynori.api.mapping.relatives import ancestors_of, is_in_union, tag_of
+from pynori.api.mapping.shapes import Shape, shape_of
+from pynori.api.models import DICTS, ClassModel, Model, model_of
+from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.values import registered
+from pynori.documents.catalog import CatalogChange
+from pynori.documents.classes import ClassRecord, FormerName, distinct
+from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
+from pynori.runtime.threadsafe.cache import LruCache
+
+if TYPE_CHECKING:
+    from pynori.api.connected import Connected
+
+
+class Classes:
+    """The classes that one handle uses. It does not keep the database open."""
+
+    def __init__(self, database: Connected) -> None:
+        self._connected = weakref.ref(database)
+        self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
+        self._former_names: LruCache[str, tuple[FormerName, ...]] = LruCache(NAMES_CACHED)  # by the folded collection
+        self.homes = Homes(self._has_documents)
+
+    @property
+    def _database(self) -> Connected:
+        if (database := self._connected()) is None:
+            raise DatabaseClosed("the database is closed")
+        return database
+
+    def model_in(
+        self, model: Model[Any], name: str | None, base: type | None, subclasses: Iterable[type]
+    ) -> Model[Any]:
+        """Return the model of a class in a collection, which is its default one for None."""
+        collection = name or model.collection or ""
+        if not isinstance(model, ClassModel) or not all(map(_can_be_marked, model.shapes)):
+            if base is not None or subclasses:
+                raise InvalidArgument(
+                    f"base= and subclasses= need a class that can have a mark, got {model.kind!r:.60}"
+                )
+            return model
+        if base is not None and not _is_related(model, base):
+            raise InvalidArgument(f"base must be the class or a relative of it, got {base!r:.60}")
+        declared = _validate_subclasses(model, subclasses) if subclasses else ()
+        if (placed := self._models.get((folded(collection), model))) is None:
+            placed = CollectionModel(model, collection, self)
+            self._models.put((folded(collection), model), placed)
+            self._former_names.clear()
+        placed.declare(is_named=bool(name), subclasses=declared)
+        if base is not None and base is not placed.declared_base:
+            for other in self._models_of(collection):
+                other.reset(base if _is_related(other, base) else None)
+        return placed
+
+    def _models_of(self, collection: str) -> list[CollectionModel[Any]]:
+        return [model for (name, _), model in self._models.items() if folded(collection) in (name, "")]
+
+    def record_use(self, model: CollectionModel[Any], use: Use) -> ClassRecord:
+        """Record what a use of a class declares, and return the record that holds for this program."""
+        require_thread()
+        record = self._look_up(model.name)
+        if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
+            refuse_namesake(model.shapes[0], model.name, record, writes=use is not Use.READ)
+        record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
+        return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
+
+    def _wanted(self, model: CollectionModel[Any], use: Use, record: ClassRecord) -> ClassRecord:
+        if model.declared_base is not None:
+            self._refuse_other_base(model.name, model.declared_base, record)
+            record = _with_declared_base(record, model.declared_base)
+        record = with_former_names(record, model, drops_others=use is Use.STORE)
+        if use is not Use.STORE:
+            return record
+        if len(model.shapes) > 1 or not self._is_base(model, record):
+            return _with_marks(record, (*(shape.of for shape in model.shapes), *model.subclasses))
+        own = base_class_of(model.shapes[0])
+        others = (base for base in record.bases if (base.name, base.module) != (own.name, own.module))
+        if own not in record.bases and not is_among(model.shapes[0], set(record.former_bases) - {*record.base_names}):
+            record = replace(record, bases=(*others, own))
+        return _with_marks(record, model.subclasses)
+
+    def _is_base(self, model: CollectionModel[Any], record: ClassRecord) -> bool:
+        """A class with relatives becomes the base of an empty collection, unless that is meant for one of those too."""
+        unmarked = find_unmarked(model, model.name, record, is_declared=False)
+        if unmarked != UNKNOWN or record.bases or record.marks or is_in_union(model.shapes[0].of):
+            return unmarked == OWN
+        relatives = model.relatives()
+        if any(folded(plural(name)) == folded(model.name) for name in relatives):
+            return False
+        if any(is_among(other.shapes[0], relatives) for other in self._models_of(model.name)):
+            return False
+        return not self._has_documents(model.name)
+
+    def _refuse_other_base(self, collection: str, base: type, record: ClassRecord) -> None:
+        """Raise InvalidArgument if a declaration would relabel the objects of a subclass or a sibling."""
+        model = model_of(base)
+        if is_among(model.shapes[0], record.base_names):
+            return
+        ancestors = {mark for shape in ancestors_of(model.shapes) for mark in (shape.of.__name__, *marks_of(shape.of))}
+        relabelled = set(record.base_names) & (model.own_names() | model.relatives()) - ancestors
+        if relabelled and self._has_document(collection, mark=None):
+            name = min(relabelled)
+            raise InvalidArgument(
+                f"the documents without a mark in '{collection}' are objects of {name}, so base cannot be "
+                f"{base.__name__}. Pass base={name}, or first set their '{CLASS}' with a migration."
+            )
+
+    def admit(self, model: CollectionModel[Any], kind: type) -> None:
+        """Record a subclass, before its first object is stored. Raises InvalidArgument if nothing declares it."""
+        if (shape := shape_of(kind)) is None or not _can_be_marked(shape):
+            return
+        record = self._look_up(model.name)
+        if is_among(shape, (*record.marks, *record.base_names)):
+            return
+        if not self._is_declared(model, shape) and not self._has_document(model.name, marks_of(kind)):
+            raise InvalidArgument(
+                f"'{model.name}' does not have the subclass {kind.__name__}, whose further fields would be stored too. "
+                f"Convert the object or, to keep them, pass subclasses=[{kind.__name__}] to db.collection()."
+            )
+        self._update(model.name, record, lambda stored: _with_marks(stored, [kind]))
+
+    def _is_declared(self, model: CollectionModel[Any], subclass: Shape) -> bool:
+        """A subclass needs no declaration if it has no further field, or if it implements an abstract class."""
+        if has_declared_mark(subclass.of) or tag_of(subclass) is not None:
+            return True
+        for base in (shape for shape in model.shapes if issubclass(subclass.of, shape.of)):
+            if subclass.by_attribute.keys() <= base.by_attribute.keys() or getattr(
+                base.of, "__abstractmethods__", None
+            ):
+                return True
+        opened = self._models_of(model.name)
+        return any(subclass.of in (*other.subclasses, *(shape.of for shape in other.shapes)) for other in opened)
+
+    def former_names(self, collection: str) -> tuple[FormerName, ...]:
+        """Return those that were recorded when this handle first asked, and those of its own classes.
+
+        The name "" stands for all collections.
+        """
+        if (names := self._former_names.get(folded(collection))) is None:
+            records = [entry.classes for entry in self._database.backend.catalog(collection).collections.values()]
+            records += (with_former_names(ClassRecord(), model, False) for model in self._models_of(collection))
+            names = distinct(name for record in records for name in record.former_names)
+            self._former_names.put(folded(collection), names)
+        return names
+
+    def _look_up(self, collection: str) -> ClassRecord:
+        return self._database.backend.catalog(collection).entry(collection).classes
+
+    def _update(
+        self, collection: str, record: ClassRecord, change: Callable[[ClassRecord], ClassRecord]
+    ) -> ClassRecord:
+        """Change the record if that is possible, and return it as it is stored."""
+        for _ in range(limits.UPDATE_TRIES_MAX):  # Another program may change it first.
+            if (wanted := change(record)) == record:
+                break
+            try:
+                self._database.backend.change_catalog(
+                    CatalogChange(collection, classes=wanted, replaced_classes=record)
+                )
+            except OperationCanceled:
+                raise
+            except PynoriError:  # as for a reader, in the folder of a stopped server, or without a majority
+                break
+            self._former_names.clear()
+            if (stored := self._look_up(collection)) == record:  # The node that was asked has not applied it yet.
+                return record
+            record = stored
+        return record
+
+    def _has_documents(self, collection: str) -> bool:
+        counts = self._database.backend.collections()
+        return any(count for name, count in counts.items() if folded(name) == folded(collection))
+
+    def _has_document(self, collection: str, mark: tuple[str, ...] | None) -> bool:
+        """Return whether a document has one of some marks or, for None, has no mark."""
+        from pynori.api.collection import Collection
+
+        documents: Collection[Any] = Collection(self._database, collection, DICTS)
+        field = documents.fields[CLASS]
+        condition = field == None if mark is None else field.is_in(mark)  # noqa: E711
+        return documents.where(condition).first() is not None
+
+
+def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:
+    shape = model_of(base).shapes[0]
+    if record.base_names == (base.__name__,):
+        return record
+    former_bases = (name for name in (*record.base_names, *record.former_bases) if name != base.__name__)
+    return replace(record, bases=(base_class_of(shape),), former_bases=distinct(former_bases))
+
+
+def _with_marks(record: ClassRecord, classes: Iterable[type]) -> ClassRecord:
+    return replace(record, marks=distinct((*record.marks, *(mark for kind in classes for mark in marks_of(kind)))))
+
+
+def _can_be_marked(shape: Shape) -> bool:
+    is_tagged_struct = shape.library == "msgspec" and shape.of.__struct_config__.tag is not None
+    has_own_form = shape.root is not None or CLASS in shape.by_name or registered(shape.of)
+    return not (shape.library == "typed dict" or is_tagged_struct or has_own_form)
+
+
+def _is_related(model: Model[Any], base: object) -> bool:
+    with suppress(NameError, TypeError):
+        shape = shape_of(base) if isinstance(base, type) else None
+        return shape is not None and is_among(shape, model.own_names() | model.relatives())
+    return False
+
+
+def _validate_subclasses(model: Model[Any], given: object) -> tuple[type, ...]:
+    subclasses = tuple(given) if isinstance(given, Iterable) else (given,)
+    bases = tuple(shape.of for shape in model.shapes)
+    for subclass in subclasses:
+        if not (isinstance(subclass, type) and issubclass(subclass, bases)):
+            raise InvalidArgument(f"subclasses must derive from the class of the collection, got {subclass!r:.60}")
+    return subclasses

@@ -1,0 +1,202 @@
+"""`CollectionModel`, the model of a class in one collection, whose unmarked documents may be of another class.
+
+For the collection's base class, it has all fast paths of `ClassModel` from its first use on. `base_classes.py` decides
+which class that is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import IntEnum
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori.api.base_classes import OWN, UNKNOWN, Unmarked, find_unmarked
+from pynori.api.document import Members, members_of
+from pynori.api.mapping.identities import Baseline
+from pynori.api.mapping.marks import CLASS, mark_to_store
+from pynori.api.mapping.shapes import shape_of
+from pynori.api.models import ClassModel, model_of
+from pynori.api.records import Stored
+from pynori.api.values import to_json
+from pynori.documents.classes import distinct
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
+from pynori.runtime.threadsafe.locking import Locked
+
+if TYPE_CHECKING:
+    from pynori.api.classes import Classes
+
+
+class Use(IntEnum):
+    """What a program does through a class. Each use includes the ones before it."""
+
+    NONE = 0
+    READ = 1
+    CHANGE = 2  # updates and deletions
+    STORE = 3  # new objects
+
+
+class CollectionModel[T](ClassModel[T], Locked):
+    """Any thread may use it. Threads that make its first calls at the same time each ask the catalog."""
+
+    def __init__(self, plain: ClassModel[T], name: str, classes: Classes) -> None:
+        vars(self).update(vars(plain))
+        Locked.__init__(self)  # The lock guards changes, and is not held during a request.
+        self.name = name
+        self.is_named = False
+        self._plain = plain
+        self._recorder = classes
+        self._admitted = frozenset(self._classes)  # the classes whose objects it may store
+        self.reset(None)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return model_of, (self.kind,)
+
+    def declare(self, is_named: bool, subclasses: Iterable[type]) -> None:
+        """Note the arguments of one more call of `Database.collection`."""
+        with self._lock:
+            self.is_named |= is_named
+            self.subclasses = distinct((*self.subclasses, *subclasses))
+
+    def reset(self, declared_base: type | None) -> None:
+        """Have the next call ask the catalog."""
+        with self._lock:
+            self.declared_base = declared_base
+            self._unmarked = UNKNOWN
+            self._use = Use.NONE  # for which `_unmarked` was looked up
+            self._reads_whole = None
+            # This keeps `usual_text` from its fast path until `members` has been called.
+            self._has_good_aliases = False
+
+    def prepare(self, writes: bool = False) -> None:
+        if self._use < (use := Use.CHANGE if writes else Use.READ):
+            self._look_up(use)
+
+    def prepare_to_store(self) -> None:
+        if self._use is not Use.STORE:
+            self._plain._require_good_aliases()
+            self._look_up(Use.STORE)
+
+    def _look_up(self, use: Use) -> None:
+        record = self._recorder.record_use(self, use)
+        unmarked = find_unmarked(self, self.name, record, is_declared=self.declared_base is not None)
+        with self._lock:
+            if use >= self._use:
+                self._unmarked = unmarked
+                self._use = use
+                self._reads_whole = self._plain._reads_whole if unmarked == OWN else None
+                self._has_good_aliases = use is Use.STORE
+
+    def _class_of_unmarked(self, id: str) -> Unmarked:
+        """Raises DocumentDoesNotFit if it is unknown, even after asking the catalog again."""
+        self.prepare()
+        if self._unmarked == UNKNOWN:
+            self._look_up(self._use)
+        if self._unmarked == UNKNOWN:
+            raise self._refusal(id)
+        return self._unmarked
+
+    @property
+    def owns_unmarked(self) -> bool:
+        self.prepare()
+        return self._unmarked.is_own
+
+    # ---- reads
+
+    def _read_members(self, stored: Stored) -> T:
+        if self._unmarked is not OWN:
+            if not stored.id or stored.json.find(b'"@projection"') >= 0:
+                return self._plain.read(stored)
+            self.prepare()
+        return super()._read_members(stored)
+
+    def _build_object(self, members: Members, id: str, what: str = "the value") -> T:
+        is_unmarked = bool(id) and (len(self.shapes) > 1 or not self.owns_unmarked) and self._lacks_mark(members)
+        if is_unmarked:
+            unmarked = self._class_of_unmarked(id)
+            if not unmarked.is_readable:
+                raise self._refusal(id)
+            if unmarked.mark:
+                members = {CLASS: unmarked.mark, **members}
+        try:
+            return super()._build_object(members, id, what)
+        except DocumentDoesNotFit as error:
+            if is_unmarked:
+                error.add_note(f"The document has no mark. You can declare {self._advice}")
+            raise
+
+    def _lacks_mark(self, members: Members) -> bool:
+        """A tag field names a class as well as a mark does."""
+        return CLASS not in members and not any(name in members for name, _ in self._tags)
+
+    def _refusal(self, id: str) -> DocumentDoesNotFit:
+        if mark := self._unmarked.mark:
+            reason = f"so its class is {mark}, not {self._title}. If that is wrong, declare"
+        else:
+            reason = f"and '{self.name}' may have objects of other classes than {self._title}. Declare"
+        return _misfit(id, f"document '{id}' has no mark, {reason} {self._advice}")
+
+    @property
+    def _advice(self) -> str:
+        return f"the class of the unmarked documents: db.collection({self._title}, {self.name!r}, base=...)."
+
+    def _other_class_name(self, stored: Stored) -> str | None:
+        """Raises DocumentDoesNotFit for an unmarked document whose class is unknown."""
+        if self.owns_unmarked or not self._lacks_mark(members_of(stored.json)):
+            return super()._other_class_name(stored)
+        mark = self._class_of_unmarked(stored.id).mark
+        return None if mark in ("", *self.own_names()) else mark
+
+    # ---- writes
+
+    def _require_good_aliases(self) -> None:
+        self._plain._require_good_aliases()
+
+    def dump(self, value: Any) -> Members:
+        members = super().dump(value)
+        return members if self.owns_unmarked or not isinstance(value, self._classes) else self._marked(members)
+
+    def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
+        self.prepare(writes=True)
+        if is_new:
+            self._admit(value)
+        return super().with_changes(baseline, value, id, is_new)
+
+    def members(self, value: Any) -> Members:
+        self.prepare_to_store()
+        members = self._plain.members(value)
+        self._admit(value)
+        return members if self._unmarked.is_own else self._marked(members)
+
+    def _admit(self, value: Any) -> None:
+        """Raise InvalidArgument for an object of a subclass that the collection does not have."""
+        if type(value) not in self._admitted and isinstance(value, self._classes):
+            self._recorder.admit(self, type(value))
+            with self._lock:
+                self._admitted |= {type(value)}
+
+    def _marked(self, members: Members) -> Members:
+        """Add the mark of the class itself. Its subclasses and the members of a union have theirs."""
+        if CLASS in members or len(self.shapes) > 1:
+            return members
+        shape = shape_of(self.shapes[0].of)
+        assert shape is not None
+        try:
+            return {CLASS: msgspec.Raw(to_json(mark_to_store(self.shapes, shape))), **members}
+        except ValueError as error:
+            raise InvalidArgument(str(error)) from error
+
+    def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
+        self.prepare_to_store()
+        return self._plain.usual_texts(values) if self._unmarked.is_own else None
+
+    def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
+        self.prepare_to_store()
+        return self._plain.usual_bodies(values, collection) if self._unmarked.is_own else None
+
+
+def _misfit(id: str, message: str) -> DocumentDoesNotFit:
+    refusal = DocumentDoesNotFit(message)
+    vars(refusal)["document_id"] = id
+    return refusal

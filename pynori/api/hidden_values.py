@@ -1,0 +1,97 @@
+"""Keeps a write without the class from hiding the value that a document has under a former name of a field.
+
+An increment of the missing `hits` would start at zero, and a class with `Formerly("visits")` would from then on ignore
+`visits`. So the catalog records the former names, and such a change of a dict is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from pynori.api.document import decode
+from pynori.api.mapping import shapes
+from pynori.api.mapping.contents import stored_options
+from pynori.api.mapping.shapes import FieldShape
+from pynori.api.models import Model
+from pynori.documents.classes import ClassRecord, FormerName, distinct
+from pynori.documents.unique_rules import Path
+from pynori.errors import InvalidArgument
+
+_ANY_KEY: Final = "*"  # in a path, for the keys of a mapping
+_PATH_COUNT_MAX: Final = 10_000  # Classes that refer to each other have exponentially many paths.
+
+
+def with_former_names(record: ClassRecord, model: Model[Any], drops_others: bool) -> ClassRecord:
+    """Add the former names of a class. With `drops_others`, they replace the recorded ones of its fields."""
+    fields = _fields_by_path(model.kind)
+    kept = (name for name in record.former_names if not drops_others or name.path not in fields)
+    own = (FormerName(path, name) for path, names in fields.items() for name in names)
+    wanted = distinct((*kept, *own))
+    return record if set(wanted) == set(record.former_names) else replace(record, former_names=wanted)
+
+
+@lru_cache(shapes.CLASSES_CACHED)
+def _fields_by_path(kind: Any) -> dict[Path, tuple[str, ...]]:
+    """Return the former names of each field, shallow ones first. A class within itself is not entered again."""
+    names: dict[Path, tuple[str, ...]] = {}
+    waiting: list[tuple[Path, Any, tuple[Any, ...]]] = [((), kind, ())]
+    for path, inner, outer in waiting:
+        if len(waiting) > _PATH_COUNT_MAX:
+            break
+        for option in (option for option in stored_options(inner) if option not in outer):
+            if shapes.is_mapping(option) and shapes.shape_of(option) is None:
+                waiting.append(((*path, _ANY_KEY), shapes.item_of(option), (*outer, option)))
+            elif shapes.is_sequence(option):
+                waiting.append((path, shapes.item_of(option), (*outer, option)))
+            for field in _fields_of(option):
+                field_path = (*path, field.name)
+                names[field_path] = distinct((*names.get(field_path, ()), *field.former_names))
+                waiting.append((field_path, field.kind, (*outer, option)))
+    return names
+
+
+def _fields_of(kind: Any) -> list[FieldShape]:
+    """Return the fields of a class and of its subclasses."""
+    with suppress(NameError):  # No object of a class whose annotations cannot be resolved is ever written.
+        if (base := shapes.shape_of(kind)) is not None:
+            return list({field.name: field for shape in base.family() for field in shape.fields}.values())
+    return []
+
+
+def refuse_hiding(former_names: Sequence[FormerName], id: str, before: bytes, after: bytes) -> None:
+    """Raise InvalidArgument if a change of a document adds a field beside another value under its former name."""
+    if not former_names:
+        return
+    old_document, new_document = decode(before), decode(after)
+    for former in former_names:
+        *outer, name = former.path
+        old_holders, new_holders = (list(_holders(document, outer)) for document in (old_document, new_document))
+        was_read_from_it = any(former.name in holder and name not in holder for holder in old_holders)
+        if was_read_from_it and _count_hidden(new_holders, former) > _count_hidden(old_holders, former):
+            old_path, new_path = ".".join((*outer, former.name)), ".".join(former.path)
+            raise InvalidArgument(
+                f"document '{id}' has '{old_path}', a former name of '{new_path}', and this change would hide its "
+                f"value. Change it through the class, or first migrate with Rename({old_path!r}, {new_path!r})."
+            )
+
+
+def _count_hidden(holders: Sequence[dict[str, Any]], former: FormerName) -> int:
+    name = former.path[-1]
+    return sum(name in holder and holder.get(former.name) not in (None, holder[name]) for holder in holders)
+
+
+def _holders(value: Any, path: Sequence[str]) -> Iterator[dict[str, Any]]:
+    """Yield the objects at a path, on which a list stands for its items."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _holders(item, path)
+    elif isinstance(value, dict) and not path:
+        yield value
+    elif isinstance(value, dict):
+        for inner in value.values() if path[0] == _ANY_KEY else [value.get(path[0])]:
+            yield from _holders(inner, path[1:])
