@@ -103,5 +103,5 @@ def _has_expired(backend: Backend, metadata: dict[str, Any]) -> bool:
         return False
     if metadata.get("@ttl") is True:
         return True
-    configuration = backend.operations.configuration(EXPIRATION.record_field)
-    return configuration is not None and not configuration.get("Disabled")
+    field = EXPIRATION.record_field
+    return EXPIRATION.is_enabled_in({field: backend.operations.configuration(field)})

@@ -53,6 +53,11 @@ class TimeRule(msgspec.Struct, frozen=True):
         """The id of its notes, and the name of its position in the item stream."""
         return f"due/{self.name}"
 
+    def is_enabled_in(self, record: Mapping[str, object]) -> bool:
+        """Return whether a database's record, or a part of it that has this rule's field, enables the rule."""
+        configuration = record.get(self.record_field)
+        return isinstance(configuration, Mapping) and not configuration.get("Disabled")
+
 
 EXPIRATION = TimeRule("expiration", "@expires", "Expiration", "DeleteFrequencyInSec")
 REFRESH = TimeRule("refresh", "@refresh", "Refresh", "RefreshFrequencyInSec")

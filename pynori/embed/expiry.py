@@ -81,10 +81,10 @@ class EmbeddedExpiry:
 
 def has_expiration(directory: Path, key: Key | None) -> bool:
     """Return whether the configuration of a folder enables expiration. Raises Corrupt or StorageFailed."""
-    from pynori.embed.configuration import read_configuration  # slow to import
+    from pynori.documents.time_rules import EXPIRATION  # Both are slow to import.
+    from pynori.embed.configuration import read_configuration
 
-    configuration = read_configuration(directory, key).get("Expiration")
-    return isinstance(configuration, dict) and not configuration.get("Disabled")
+    return EXPIRATION.is_enabled_in(read_configuration(directory, key))
 
 
 def may_expire(directory: Path, key: Key | None) -> bool:

@@ -44,12 +44,7 @@ def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str,
 
 def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
     """The rules that a record switches on."""
-    configurations = ((rule, record.get(rule.record_field)) for rule in TIME_RULES)
-    return [
-        rule
-        for rule, configuration in configurations
-        if isinstance(configuration, Mapping) and not configuration.get("Disabled")
-    ]
+    return [rule for rule in TIME_RULES if rule.is_enabled_in(record)]
 
 
 class TimeRules(Part):
