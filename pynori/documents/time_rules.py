@@ -94,7 +94,7 @@ def deleter_of(database: Database, submit: Callable[[Batch], Awaitable[object]],
 
     async def delete(batch: Batch, documents: list[StoredDocument]) -> None:
         await submit(batch)
-        if applied is not None:
+        if applied is not None and documents:
             await applied(documents)
 
     return Deleter(delete, lambda batch: database.submit_here(batch, is_accepted=True))

@@ -18,7 +18,7 @@ from pynori_core.documents import StoredDocument
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.expiry import Spares
+from pynori.documents.expiry import Meets, Spares, meets_any, spares_none
 from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule, deleter_of
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, from_engine
 from pynori.parts.fields import NUMBER, SWITCH, typed
@@ -86,8 +86,13 @@ class TimeRules(Part):
         except EngineError as error:
             raise from_engine(error) from error
 
-    async def settle(self, is_locked: Spares | None = None, waits_for_reads: bool = True) -> None:
-        """Delete the documents that have expired by now. A caller that may hold locks waits for no locked one."""
+    async def settle(
+        self, spares: Spares | None = None, waits_for_reads: bool = True, meets: Meets = meets_any
+    ) -> None:
+        """Delete the documents that have expired by now, or raise the error that keeps one which the call `meets`.
+
+        A caller that may hold locks `spares` the locked ones, and then waits for no other call either.
+        """
         watch = self._tasks.host.clock_watch
         if watch.doubt() == NOT_COMPARED:
             await _wait_for_comparison(watch)
@@ -95,11 +100,11 @@ class TimeRules(Part):
         admission = self._database.admission
         submit = admission.submit_after_reads if waits_for_reads else admission.submit_with_precedence
         deleter = deleter_of(self._database, submit, self._note_expired)
-        if is_locked is not None:
-            await self._database.expiry.settle(now, deleter, is_locked)
+        if spares is not None:
+            await self._database.expiry.settle(now, deleter, spares, meets)
             return
         async with self._settling:
-            await self._database.expiry.settle(now, deleter)
+            await self._database.expiry.settle(now, deleter, spares_none, meets)
 
     async def _note_expired(self, documents: list[StoredDocument]) -> None:
         if self._tasks.host.has_majority():

@@ -144,7 +144,7 @@ class DatabaseRevisions(Part):
     def follow(self, record: Record) -> None:
         # If the record lacks this field, as an embedded database's may, keep the rules that a restore has brought.
         if "Revisions" in record:
-            self.rules = revision_rules(record)
+            self.rules = self._database.expiry.revision_rules = revision_rules(record)
             self._hand_over()
         cleaner = checked_bin(record.get("RevisionsBin") or {"Disabled": True})
         clock, rules = self._runner.host.clock, self.rules

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,7 +15,7 @@ from pynori_core.values import due_documents
 import pynori
 from pynori.client.http import HttpClient
 from pynori.documents.guards import Guards, PrecedenceRequest
-from pynori.errors import ConcurrencyError, InvalidArgument
+from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
 from pynori.runtime.time.clock import SystemClock
 from tests.api.test_verbs import run
 from tests.waiting import wait_until
@@ -228,6 +229,20 @@ def test_a_server_sweeps_while_no_call_comes(server, url: str) -> None:
     with pynori.open(url) as db, HttpClient(server.url) as client:
         db.collection("Tokens").put({}, id=1, ttl=-1)
         wait_until(lambda: client.call("GET", f"/databases/{db.name}/stats")["CountOfDocuments"] == 0)
+
+
+def test_a_read_that_cannot_delete_names_the_cause_and_the_remedy(tmp_path: Path, clock) -> None:
+    with pynori.open(tmp_path / "db") as db:
+        tokens = db.collection("Tokens")
+        tokens.put({}, id=1, ttl=60)
+        shutil.copytree(tmp_path / "db", tmp_path / "copy")
+        shutil.rmtree(tmp_path / "db")
+        clock.tick(61)
+        for read in (lambda: tokens.get(1), lambda: len(tokens)):
+            with pytest.raises(PynoriError, match="expired document has to be deleted.*was deleted.*read_only=True"):
+                read()
+    with pynori.open(tmp_path / "copy", read_only=True) as db:
+        assert db.get("tokens/1") is None and len(db) == 0
 
 
 def test_the_schedule_has_exactly_the_times_of_the_documents(tmp_path: Path) -> None:

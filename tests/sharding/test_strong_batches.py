@@ -5,6 +5,7 @@ Node B prefers the first shard and coordinates the batches. Node C prefers the s
 
 import asyncio
 from contextlib import closing, contextmanager
+from datetime import timedelta
 from unittest import mock
 
 import pytest
@@ -18,6 +19,7 @@ from pynori.documents.prepare import Preparer
 from pynori.errors import ConcurrencyError, Overloaded, ShardMoved
 from pynori.http.handlers.request_ids import with_all_results
 from pynori.queries import by_query
+from pynori.runtime.time.clock import wire_time
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.strong.recovery import StrongRecovery
 from pynori.sharding.inherited_receipts import find_here
@@ -312,6 +314,51 @@ def test_expiration_passes_a_lock_that_stays(cluster, accounts):
     db.ask("POST", "/admin/expiration/config", {"DeleteFrequencyInSec": 1})
     cluster.wait(limits.SHARD_LOCK_WAIT_MS_MAX / 1_000 + 5)
     assert db.load(later) is None
+
+
+def lock_expiring_document(cluster, db, payer, payee):
+    """Start a batch that only checks the payee, which expires while that is locked. Return the batch's release."""
+    expires = wire_time(cluster.nodes[A].server.clock.now() + timedelta(seconds=2))
+    db.ask("DELETE", "/docs", id=payee)
+    db.store({payee: {"@metadata": {"@collection": "Tokens", "@expires": expires, "@ttl": True}}})
+    batch = Batch()
+    batch.put(payer, b'{"@metadata": {"@collection": "Things"}}')
+    batch.check(payee, db.load(payee)["@metadata"]["@change-vector"])
+
+    async def write():
+        return await cluster.nodes[B].find(f"{NAME}$0").database.submit(batch)
+
+    with stopping_before(cluster, Participant, "decide") as released:
+        cluster.nodes[B].run("write", write())
+    cluster.wait(2.5)
+    return released
+
+
+def test_an_expired_document_that_stays_locked_refuses_only_the_calls_that_meet_it(cluster, accounts):
+    db, payer, payee = accounts
+    lock_expiring_document(cluster, db, payer, payee)
+    for read in [lambda: db.query("from Tokens"), lambda: db.ask("GET", "/collections/stats")] * 2:
+        with pytest.raises(Refused, match=f"expired document .*{payee}.*locked.*See /health"):
+            read()
+    neighbour = f"neighbour${payee}"
+    db.store({neighbour: {"Balance": 1}})
+    assert balances(db, neighbour) == [1]
+
+
+@pytest.mark.parametrize("is_load", [False, True])
+def test_a_read_does_not_find_what_has_expired_under_a_lock(cluster, accounts, is_load):
+    db, payer, payee = accounts
+    released = lock_expiring_document(cluster, db, payer, payee)
+
+    async def release():
+        await asyncio.sleep(1)
+        released.append(True)
+
+    cluster.nodes[A].run("release", release())
+    if is_load:
+        assert db.ask("POST", "/docs", {"Ids": [payer, payee]})["Results"][1] is None
+    else:
+        assert db.query("from Tokens")["Results"] == []
 
 
 def test_patches_outlast_a_switch_beside_one_with_a_request_id(cluster, accounts):

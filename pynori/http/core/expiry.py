@@ -4,15 +4,32 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Final, Protocol
 
+import msgspec
+from pynori_core.documents import StoredDocument
+
 from pynori.documents.database import Database
+from pynori.documents.expiry import Meets
 from pynori.errors import PynoriError
 from pynori.http.core.read_fields import GUARDED_READ, READ_CONSISTENCY, SETTLED
+from pynori.text.filters import lower
 
 # These find parts of a transaction's commit, as `pynori.open` writes it.
 GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
 PRECEDENCE: Final = re.compile(rb'"Precedence":"([\w-]{1,100})"')
+_COMMANDS_BY_ID: Final = ("PUT", "DELETE")
+
+
+class _Command(msgspec.Struct, rename="pascal"):
+    type: str
+    id: str
+    id_prefixed: bool = False
+
+
+class _Save(msgspec.Struct, rename="pascal"):
+    commands: list[_Command]
 
 
 class Asking(Protocol):
@@ -39,6 +56,33 @@ def must_settle(request: Asking, database: Database) -> bool:
     if request.method == "GET" and request.path.endswith("/docs") and request.query.keys() == {"id"}:
         return any(_may_expire(database, id) for id in request.texts("id"))
     return True
+
+
+def documents_met_by(request: Asking, database: Database) -> Meets:
+    """Return a test for the documents that a request may find or change. It is used only if one cannot be deleted."""
+    named_ids = cache(lambda: _named_ids(request, database))
+
+    def meets(head: StoredDocument) -> bool:
+        ids = named_ids()
+        return ids is None or lower(head.id) in ids
+
+    return meets
+
+
+def _named_ids(request: Asking, database: Database) -> set[str] | None:
+    """Return the lower-case ids of a plain load, put or deletion, or None if the request may meet any document."""
+    if request.method != "GET" and database.unique_rules:
+        return None
+    if request.method in ("GET", "PUT", "DELETE") and request.path.endswith("/docs") and request.query.keys() == {"id"}:
+        return set(map(lower, request.texts("id")))
+    if request.path.endswith("/bulk_docs"):
+        try:
+            commands = msgspec.json.decode(request.body, type=_Save).commands
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
+            return None
+        if all(command.type in _COMMANDS_BY_ID and not command.id_prefixed for command in commands):
+            return {lower(command.id) for command in commands}
+    return None
 
 
 def _may_expire(database: Database, id: str) -> bool:

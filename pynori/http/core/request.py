@@ -67,7 +67,7 @@ from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
-from pynori.http.core.expiry import must_settle
+from pynori.http.core.expiry import documents_met_by, must_settle
 from pynori.http.core.hello import END_MARK_NAME, HELLO_NAME, OWN_HELLO, check_client
 from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, hash_request
 from pynori.http.core.response import Answer, Reply, Response, settle
@@ -301,7 +301,8 @@ class Route:
         return opened.time_rules.is_due() and must_settle(request, opened.database)
 
     async def _settle_and_handle(self, request: Request) -> Answer:
-        await request.open_database().time_rules.settle()
+        opened = request.open_database()
+        await opened.time_rules.settle(meets=documents_met_by(request, opened.database))
         return await settle(self.handler(request))
 
     def _handle(self, request: Request) -> Reply:

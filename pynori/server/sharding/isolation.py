@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Final
 
-from pynori_core.documents import DocumentSnapshot
+from pynori_core.documents import DocumentSnapshot, key_of
 
 from pynori import limits
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.horizons import LAST_PURGED
 from pynori.documents.other_shards import Fetched
+from pynori.documents.precedence import WHOLE_DATABASE
 from pynori.documents.view import can_be_stored
 from pynori.errors import DatabaseClosed, ShardMoved, with_our_errors
 from pynori.runtime.net.calls import Items, Streamed
@@ -29,6 +30,7 @@ from pynori.sharding.surveys import PendingBatch, Survey, find_changing, read_ch
 SURVEY_CALL: Final = "survey"
 FIRST_SURVEY_CALL: Final = "first survey"  # of a read, whose later steps delete no expired documents
 CONFIRM_SURVEY_CALL: Final = "confirm survey"
+FIRST_CONFIRM_CALL: Final = "first confirmation"  # of a query that has begun without a survey
 FETCH_CALL: Final = "fetch with etag"
 CONFIRM_FETCH_CALL: Final = "confirm fetch"
 HOLD_CUT_CALL: Final = "hold cut"
@@ -46,8 +48,9 @@ class Isolation:
 
     def register(self, calls: ShardCalls) -> None:
         calls.register(SURVEY_CALL, self.survey)
-        calls.register(FIRST_SURVEY_CALL, self.survey, settles=True)
+        calls.register(FIRST_SURVEY_CALL, self.first_survey, settles=True)
         calls.register(CONFIRM_SURVEY_CALL, self.confirm_survey)
+        calls.register(FIRST_CONFIRM_CALL, self.first_confirmation)
         calls.register(FETCH_CALL, self.fetch, settles=True)
         calls.register(CONFIRM_FETCH_CALL, self.confirm_fetch)
         calls.register(HOLD_CUT_CALL, self.hold_cut, takes_input=True)
@@ -62,6 +65,11 @@ class Isolation:
         database = opened.database
         return Survey(database.id, read_changed_etags(database, collection_keys))
 
+    async def first_survey(self, opened: OpenDatabase, collection_keys: list[bytes]) -> Survey:
+        """As `survey`, after deleting also those expired documents of the collections that a batch has locked."""
+        await _settle_collections(opened, collection_keys)
+        return await self.survey(opened, collection_keys)
+
     async def confirm_survey(
         self,
         opened: OpenDatabase,
@@ -75,11 +83,18 @@ class Isolation:
         present = read_changed_etags(opened.database, changed_etags)
         return all(etag <= changed_etags[key] for key, etag in present.items())
 
+    async def first_confirmation(
+        self, opened: OpenDatabase, instance_id: str, changed_etags: dict[bytes, int], own_name: bytes
+    ) -> bool:
+        """As `confirm_survey`, after the deletions of `first_survey`."""
+        await _settle_collections(opened, changed_etags)
+        return await self.confirm_survey(opened, instance_id, changed_etags, own_name)
+
     # ---- loads
 
     async def fetch(self, opened: OpenDatabase, ids: list[str]) -> tuple[list[Fetched], str, int]:
         """Return the first of some documents, the instance's id, and its last etag at that time."""
-        await instance_of(opened).wait_for_batches(ids)
+        await _wait_and_settle(opened, ids)
 
         @with_our_errors
         def read() -> tuple[list[Fetched], int]:
@@ -91,7 +106,7 @@ class Isolation:
 
     async def confirm_fetch(self, opened: OpenDatabase, ids: list[str], instance_id: str, etag: int) -> bool:
         """Return whether some documents are unchanged since an etag, after the batches that lock them now."""
-        await instance_of(opened).wait_for_batches(ids)
+        await _wait_and_settle(opened, ids)
         database = opened.database
         return instance_id == database.id and await _read(opened, ids, partial(_are_unchanged, database, ids, etag))
 
@@ -149,6 +164,20 @@ async def wait_for_changes(opened: OpenDatabase, collection_keys: list[bytes]) -
     """Return when the batches over several shards have ended that are changing some collections now."""
     for batch in await _find_changing(opened, collection_keys, None):
         await batch.wait()
+
+
+async def _settle_collections(opened: OpenDatabase, collection_keys: Container[bytes]) -> None:
+    if opened.time_rules.is_due():
+        has_all = WHOLE_DATABASE in collection_keys
+        await opened.time_rules.settle(lambda head: not (has_all or key_of(head.collection) in collection_keys))
+
+
+async def _wait_and_settle(opened: OpenDatabase, ids: Sequence[str]) -> None:
+    """Wait for the batches that lock some documents, and then delete those of them that have expired."""
+    await instance_of(opened).wait_for_batches(ids)
+    if opened.time_rules.is_due():
+        keys = set(map(key_of, filter(can_be_stored, ids)))
+        await opened.time_rules.settle(lambda head: key_of(head.id) not in keys, waits_for_reads=False)
 
 
 async def _find_changing(

@@ -98,15 +98,15 @@ class ReadCut:
             for stamp in stamps
             for instance_id, etag in etags_in(stamp).items()
         ]
-        return len(surveys) == len(self._members) and await self._confirm(surveys)
+        return len(surveys) == len(self._members) and await self._confirm(surveys, isolation.FIRST_CONFIRM_CALL)
 
     async def _survey(self, call: str) -> list[Survey]:
         surveys = await self._shards.call_each(self._members, call, self._collection_keys)
         return msgspec.convert(surveys, list[Survey])
 
-    async def _confirm(self, surveys: Sequence[Survey]) -> bool:
+    async def _confirm(self, surveys: Sequence[Survey], call: str = isolation.CONFIRM_SURVEY_CALL) -> bool:
         confirmations = (
-            self._shards.call(shard, isolation.CONFIRM_SURVEY_CALL, survey.instance_id, survey.changed_etags, b"")
+            self._shards.call(shard, call, survey.instance_id, survey.changed_etags, b"")
             for shard, survey in zip(self._members, surveys, strict=True)
         )
         return all(await together(confirmations))

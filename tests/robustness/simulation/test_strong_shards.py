@@ -54,7 +54,7 @@ def test_a_seed_gives_the_same_history() -> None:
 
 @pytest.mark.parametrize("act", ["query", "sum"])
 def test_the_checker_finds_reads_that_are_not_confirmed(act: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def accept(cut: ReadCut, surveys: object) -> bool:
+    async def accept(cut: ReadCut, surveys: object, call: str = "") -> bool:
         return True
 
     monkeypatch.setattr(ReadCut, "_confirm", accept)
