@@ -50,7 +50,7 @@ from pynori import limits
 from pynori.documents.admission import WriteAdmission
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
-from pynori.documents.expiry import Expiry
+from pynori.documents.expiry import Expiry, Spares
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
 from pynori.documents.numbers import RESTORED_POSITION, unique_id_tag
@@ -163,6 +163,7 @@ class Database:
         self._compression_rule: bytes | None = None  # that the writer follows; None until it is needed
         self._compression_commit: asyncio.Future[Any] | None = None  # stores that rule
         self.expiry = Expiry(store, name)
+        self.settle_expiry: Callable[[Spares], Awaitable[None]] | None = None  # by the host's clock; for imports
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)

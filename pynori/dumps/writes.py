@@ -21,6 +21,7 @@ from pynori_core.documents import CommandResult, key_of
 from pynori import limits
 from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
+from pynori.documents.export.replacing import settle_replaced
 from pynori.documents.handovers import Handovers
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import RevisionRules
@@ -244,6 +245,8 @@ class Writes:
     def _submit_batch(self, batch: Batch) -> list[CommandResult]:
         if not len(batch):
             return []
+        if not self.options.is_restore:
+            settle_replaced(self.database, batch, self.on_loop)
         results = self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
         if self.guard is not None:
             self.guard.note_stored(results)

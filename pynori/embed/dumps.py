@@ -7,9 +7,11 @@ folder's `configuration.json`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
@@ -34,7 +36,7 @@ from pynori.embed.folder_record import read_record
 from pynori.embed.store import bind_folder, open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.embed.under_gevent import refuse_partial_patch
-from pynori.errors import DatabaseInUse, OperationFailed, from_engine
+from pynori.errors import DatabaseInUse, OperationFailed, from_engine, with_our_errors
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
@@ -55,7 +57,8 @@ Result = TypeVar("Result")
 class OpenFolder:
     """A database on an event loop of its own. Its methods block, and raise PynoriError.
 
-    It serves one command, so it deletes the expired documents once, when it is opened (`documents/EXPIRY.md`).
+    It serves one command, so it deletes the expired documents when it is opened, and later only those that an import
+    replaces (`documents/EXPIRY.md`).
     """
 
     def __init__(
@@ -80,8 +83,10 @@ class OpenFolder:
         if not read_only:
             self.on_loop(self._follow_configuration)
         expiry = EmbeddedExpiry(self.database.store, self.database.name, self.database.execute, read_only)
+        expiry.documents = self.database.expiry
         expiry.documents.is_configured = has_expiration(directory, key)
         expiry.settle()
+        self.database.settle_expiry = partial(asyncio.to_thread, with_our_errors(expiry.settle))
 
     async def _open(self, directory: Path, create: bool, key: Key | None, read_only: bool) -> Database:
         store = open_store(directory, create, key, read_only)

@@ -17,7 +17,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, DocumentStore, StoredDocument
 
 from pynori.api.inline import require_thread
-from pynori.documents.expiry import Deleter, Expiry
+from pynori.documents.expiry import Deleter, Expiry, Spares, spares_none
 from pynori.embed.folder_files import NODE_TAG
 from pynori.embed.steps import result_of
 from pynori.errors import PynoriError
@@ -50,7 +50,7 @@ class EmbeddedExpiry:
     def is_due(self) -> bool:
         return self.documents.is_due(_PROGRAM_CLOCK)
 
-    def settle(self) -> None:
+    def settle(self, spares: Spares = spares_none) -> None:
         """Delete the documents that have expired. Raises the engine's errors too."""
         if not self.documents.is_due(_PROGRAM_CLOCK) or self.is_suspended:
             return
@@ -58,19 +58,21 @@ class EmbeddedExpiry:
         with self._lock:
             self._store.allow_private_commits(self._is_read_only)
             try:
-                self._delete_due()
+                self._delete_due(spares)
             finally:
                 self._store.allow_private_commits(False)
 
-    def _delete_due(self) -> None:
+    def _delete_due(self, spares: Spares) -> None:
         """A time that a test has set ahead deletes only what was written since the opening, and so no real data."""
         deleter = Deleter(self._delete, self._write)
         program_time = _PROGRAM_CLOCK.now()
         is_set_ahead = program_time > _MACHINE_CLOCK.now() + timedelta(milliseconds=1)
-        result_of(self.documents.settle(min(program_time, self._watch.trusted_now()), deleter))
+        result_of(self.documents.settle(min(program_time, self._watch.trusted_now()), deleter, spares))
         if is_set_ahead:
             spared_etag = 0 if self._is_read_only else self.etag_at_open
-            result_of(self.documents.settle(program_time, deleter, lambda head: head.etag <= spared_etag))
+            result_of(
+                self.documents.settle(program_time, deleter, lambda head: head.etag <= spared_etag or spares(head))
+            )
 
     async def _delete(self, batch: Batch, documents: list[StoredDocument]) -> None:
         self._execute(batch)

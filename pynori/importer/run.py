@@ -32,6 +32,7 @@ from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
 
 _OVERTAKEN = "another writer has stored its document during the import"
+_VANISHED = "its document has expired or was deleted during the import. Import the row again."
 
 
 class NotAdmitted(BrokenFile):
@@ -206,8 +207,9 @@ class _Run:
         else:
             self._state.last_id = steps[-1].id
             return
+        expected = steps[0].expected
         unsent = self._still_unsent(steps)
-        if len(steps) == len(unsent) == 1:
+        if len(steps) == len(unsent) == 1 and steps[0].expected == expected:
             self._refuse(steps[0], reason)
         else:
             self._send(unsent[: len(unsent) // 2])
@@ -219,12 +221,12 @@ class _Run:
         for step, stored in zip(steps, self._target.stored([step.id for step in steps]), strict=True):
             if step.expected in (None, "" if stored is None else stored.change_vector):
                 unsent.append(step)
-            elif (
-                stored is None
-                or not stored.json
-                or stored.id != step.id
-                or not is_same_document(stored.json, step.body)
-            ):
+            elif stored is None and self._reader.options.replace:
+                step.expected = ""
+                unsent.append(step)
+            elif stored is None:  # A merged body has the fields of that document.
+                self._refuse(step, _VANISHED)
+            elif not stored.json or stored.id != step.id or not is_same_document(stored.json, step.body):
                 self._refuse(step, _OVERTAKEN)
             elif is_archived(step.body) and not is_archived(stored.json):
                 step.expected = stored.change_vector

@@ -57,6 +57,7 @@ class TimeRules(Part):
         self._has_seen_ttl = False
         self._settling = asyncio.Lock()  # One call deletes for all that wait.
         database.listen(self._look_for_ttl)
+        database.settle_expiry = self._settle_if_due
 
     def follow(self, record: Record) -> None:
         wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
@@ -105,6 +106,10 @@ class TimeRules(Part):
             return
         async with self._settling:
             await self._database.expiry.settle(now, deleter, spares_none, meets)
+
+    async def _settle_if_due(self, spares: Spares) -> None:
+        if self.is_due():
+            await self.settle(spares)
 
     async def _note_expired(self, documents: list[StoredDocument]) -> None:
         if self._tasks.host.has_majority():

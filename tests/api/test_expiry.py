@@ -15,7 +15,9 @@ from pynori_core.values import due_documents
 import pynori
 from pynori.client.http import HttpClient
 from pynori.documents.guards import Guards, PrecedenceRequest
+from pynori.dumps import importing
 from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
+from pynori.importer import run as importer_run
 from pynori.runtime.time.clock import SystemClock
 from tests.api.test_verbs import run
 from tests.waiting import wait_until
@@ -184,6 +186,66 @@ def test_the_import_and_export_of_a_folder_meet_no_expired_document(tmp_path: Pa
     clock.tick(-61)  # An expired document that was exported would now be found.
     with pynori.open("target") as target:
         assert list(target.scan()) == [{"is_new": True}] and not target.collection("Tokens").attachments(1).all()
+
+
+def import_while_a_token_expires(monkeypatch, clock, file: str, *options: str, code: int = 0) -> pynori.Database:
+    """Import a token over one that expires after the import has compared them, and return the target."""
+    with pynori.open("source") as source, pynori.open("target") as target:
+        source.collection("Tokens").put({"user": "bob"}, id=1)
+        tokens = target.collection("Tokens")
+        tokens.put({"secret": "of ada"}, id=1, ttl=60)
+        tokens.attachments(1).put("file", b"of ada")
+        tokens.counters(1).increment("uses")
+    run("export", "--folder", "source", "--output", file)
+    for owner, name in ((importer_run._Run, "store"), (importing._Import, "run")):
+
+        def later(*arguments, plain=getattr(owner, name)):  # noqa: B008
+            clock.tick(61)
+            return plain(*arguments)
+
+        monkeypatch.setattr(owner, name, later)
+    run("import", file, "--folder", "target", *options, code=code)
+    return pynori.open("target")
+
+
+@pytest.mark.parametrize("file", ["all.jsonl", "all.ravendbdump"])
+def test_an_import_inherits_nothing_from_a_document_that_expires_during_it(tmp_path, monkeypatch, clock, file) -> None:
+    monkeypatch.chdir(tmp_path)
+    with import_while_a_token_expires(monkeypatch, clock, file, "--replace") as target:
+        token = target.get("tokens/1")
+        assert token == {"user": "bob"} and token.metadata.keys().isdisjoint({"@attachments", "@counters", "@expires"})
+
+
+def test_an_import_does_not_merge_into_a_document_that_expires_during_it(tmp_path, monkeypatch, clock) -> None:
+    monkeypatch.chdir(tmp_path)
+    with import_while_a_token_expires(monkeypatch, clock, "all.jsonl", "--merge", code=8) as target:
+        assert len(target) == 0 and "has expired" in Path("all.jsonl.rejected.jsonl").read_text()
+
+
+@pytest.mark.parametrize("shards", [0, 2])
+def test_a_server_lets_no_dump_inherit_from_what_expires_during_it(server, tmp_path, monkeypatch, shards) -> None:
+    plain = importing._Import.run
+    numbers = range(8)
+
+    def let_expire_first(self) -> None:
+        with HttpClient(server.url) as client:
+            expired = {"@metadata": {"@collection": "Tokens", "@expires": "2001-01-01"}}
+            puts = [{"Type": "PUT", "Id": f"tokens/{number}", "Document": expired} for number in numbers]
+            client.call("POST", f"/databases/{name}/bulk_docs", {"Commands": puts})
+        plain(self)
+
+    with pynori.open(tmp_path / "source") as source:
+        source.collection("Tokens").put_many([{"id": number} for number in numbers], id="id")
+    run("export", "--folder", tmp_path / "source", "--output", tmp_path / "all.ravendbdump")
+    with server.database(shards) as name, pynori.open(f"{server.url}/{name}") as db:
+        db.backend.operations.configure("Expiration", {"DeleteFrequencyInSec": 3_600})
+        tokens = db.collection("Tokens")
+        for number in numbers:
+            tokens.put({}, id=number)
+            tokens.counters(number).increment("uses")
+        monkeypatch.setattr(importing._Import, "run", let_expire_first)
+        run("import", tmp_path / "all.ravendbdump", "--url", server.url, "--database", name, "--replace")
+        assert ["@counters" in token.metadata for token in tokens] == [False] * 8
 
 
 def test_a_waiting_subscription_delivers_no_expired_document(memory, clock) -> None:

@@ -19,6 +19,7 @@ from pynori import limits
 from pynori.cluster.model.sharding import plain_name
 from pynori.documents.database import Batch, Database
 from pynori.documents.export.lookups import count_documents
+from pynori.documents.export.replacing import settle_replaced
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
@@ -145,6 +146,7 @@ class LocalTarget:
     def store(self, documents: Sequence[Write]) -> None:
         try:
             batch = _batch_of(documents)
+            settle_replaced(self._database, batch, self._on_loop)
             self._on_loop(lambda: self._database.submit(batch))
         except PynoriError as error:
             is_fault_of_document = blames_document(error.status, error.wire_name)
