@@ -6,7 +6,8 @@ server responds with 304 and no body.
 In the *aggressive* mode, a cached response is returned without any request. A background thread watches the database,
 and each change that it sees, like each write of this client, starts a new *era*. Only entries of the present era are
 trusted. The watch reports only changes of documents, so a result that also depends on the definition of an index or a
-sorter is revalidated after DEFINITIONS_TRUSTED_MS.
+sorter is revalidated after DEFINITIONS_TRUSTED_MS. The watch also tells when the next document expires, which may
+change any result. From then on, no entry is trusted until the watch has seen that deletion.
 """
 
 from __future__ import annotations
@@ -67,6 +68,7 @@ class Cache:
         self._lock = threading.Lock()  # guards _watcher
         self._entries: LruCache[Call, Entry] = LruCache(limits.CLIENT_CACHE_SIZE_BYTES)
         self._era = object()  # Replaced by a new object after each change.
+        self._expiry_ms = math.inf  # when the next document expires. Only the watch sets it.
         self._watcher: threading.Thread | None = None
 
     def note_change(self) -> None:
@@ -77,8 +79,9 @@ class Cache:
         """Return the response to a read, from the cache if it is still valid. Raises the errors of `Router.send`."""
         self._router.check_open()
         is_watched = self._mode == "aggressive" and self._watch()
+        is_trusted = is_watched and self._clock.monotonic_ms() < self._expiry_ms  # before the era, which changes first
         era, entry = self._era, self._entries.get(call)
-        if is_watched and entry and entry.era is era and self._clock.monotonic_ms() < entry.trusted_until_ms:
+        if is_trusted and entry and entry.era is era and self._clock.monotonic_ms() < entry.trusted_until_ms:
             return entry.reply
         etag = None if entry is None else entry.reply.fields.get("etag")
         fields = {"If-None-Match": etag} if etag else None
@@ -108,8 +111,6 @@ class Cache:
         # The server marks a response that depends on the time or on compare-exchange values, which no watch reports.
         if self._mode != "aggressive" or "no-cache" in reply.fields.get("cache-control", ""):
             return -math.inf
-        if b'"@expires"' in reply.body:  # Only the database knows when that time has come.
-            return -math.inf
         has_sorter = isinstance(call.body, bytes) and _CUSTOM_SORTER.search(call.body)
         if has_sorter or _STATIC_INDEX.search(reply.body):
             return self._clock.monotonic_ms() + DEFINITIONS_TRUSTED_MS
@@ -123,9 +124,7 @@ class Cache:
     def _start_watching(self) -> bool:
         with self._lock, contextlib.suppress(PynoriError, RuntimeError):
             if self._watcher is None or not self._watcher.is_alive():
-                position = self._changes_after(None, None, 0).position
-                self.note_change()
-                self._watcher = threads.start("cache", self._follow, position)
+                self._watcher = threads.start("cache", self._follow, self._skip_to_present())
             return True
         return False
 
@@ -133,6 +132,20 @@ class Cache:
         """Run the watching thread: start a new era whenever the database changes, until a request fails."""
         with contextlib.suppress(PynoriError):
             while True:
-                if self._changes_after(position, None, limits.WATCH_WAIT_MS).position != position:
-                    position = self._changes_after(None, None, 0).position
-                    self.note_change()
+                sent_ms = self._clock.monotonic_ms()
+                page = self._changes_after(position, None, limits.WATCH_WAIT_MS)
+                if page.position == position:
+                    self._note_expiry(page, sent_ms)
+                else:
+                    position = self._skip_to_present()
+
+    def _skip_to_present(self) -> str:
+        """Start a new era, and return the position after the database's last change."""
+        sent_ms = self._clock.monotonic_ms()
+        page = self._changes_after(None, None, 0)
+        self.note_change()
+        self._note_expiry(page, sent_ms)
+        return page.position
+
+    def _note_expiry(self, page: ChangePage, sent_ms: float) -> None:
+        self._expiry_ms = math.inf if page.expires_in_ms is None else sent_ms + page.expires_in_ms

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
 _CONFLICTS_MAX: Final = 100  # in a row; each means that someone else has written a document that is due
 _OBSTACLES_MAX: Final = 10_000  # that are remembered
+_TICKS_PER_MS: Final = 10_000
 _SIZE_ADVICE: Final = "Delete the revisions of that document"
 _STORAGE_ADVICE: Final = "Make the database writable again, or open its folder with read_only=True"
 Spares = Callable[[StoredDocument], bool]  # says whether to leave a document that is due
@@ -80,7 +81,7 @@ class Expiry:
         self._obstacles: LruCache[str, type[Exception]] = LruCache(_OBSTACLES_MAX)
 
     def has_ttl(self) -> bool:
-        """Return whether some document has `@ttl`. Like the next two methods, it raises the engine's errors."""
+        """Return whether some document has `@ttl`. Like the next three methods, it raises the engine's errors."""
         return self._schedule.first_ticks(False) != NEVER_DUE
 
     def is_possible(self) -> bool:
@@ -91,6 +92,11 @@ class Expiry:
         """Return whether there is anything to settle. Every call asks this, so it reads no page after the first."""
         ticks = self._schedule.first_ticks(self.is_configured)
         return ticks != NEVER_DUE and ticks <= wire_ticks(clock.now())
+
+    def ms_until_due(self, clock: Clock) -> int | None:
+        """Return how long it is until the first document expires, rounded down, or None if none ever does."""
+        ticks = self._schedule.first_ticks(self.is_configured)
+        return None if ticks == NEVER_DUE else max(0, ticks - wire_ticks(clock.now())) // _TICKS_PER_MS
 
     async def settle(
         self, now: datetime, deleter: Deleter, spares: Spares = spares_none, meets: Meets = meets_any

@@ -66,11 +66,12 @@ class ChangedDocument(msgspec.Struct, rename="pascal"):
     document: msgspec.Raw
 
 
-class ChangePage(msgspec.Struct, rename="pascal"):
+class ChangePage(msgspec.Struct, rename="pascal", omit_defaults=True):
     changes: list[ChangedDocument]
     position: str
     has_more: bool
     first_etag: int  # the page begins after this etag of this instance
+    expires_in_ms: int | None = None  # of a server: from the request until the next document expires, if any will
 
 
 def counts_of(vector: str) -> Counts:

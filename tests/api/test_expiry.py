@@ -293,6 +293,29 @@ def test_a_server_sweeps_while_no_call_comes(server, url: str) -> None:
         wait_until(lambda: client.call("GET", f"/databases/{db.name}/stats")["CountOfDocuments"] == 0)
 
 
+@pytest.mark.parametrize("shards", [0, 2])
+def test_the_aggressive_cache_does_not_count_an_expired_document(server, late_first_sweep, requests_of, shards) -> None:
+    with server.database(shards) as name, pynori.open(f"{server.url}/{name}", cache="aggressive") as db:
+        db.backend.operations.configure("Expiration", {"DeleteFrequencyInSec": 3_600})
+        tokens = db.collection("Tokens")
+        tokens.put({"user": "ada", "@metadata": {"@expires": "2999-01-01"}}, id=1)
+        routes = requests_of(db)
+
+        def counts() -> tuple[int, int]:
+            return tokens.where(tokens.fields.user == "ada").count(), len(db.query("from Tokens select user"))
+
+        def is_cached() -> bool:
+            routes.clear()
+            return bool(counts()) and "queries" not in routes
+
+        wait_until(is_cached)
+        due = SystemClock().now() + timedelta(seconds=2)
+        tokens.put({"user": "ada", "@metadata": {"@expires": due.isoformat()}}, id=2)
+        wait_until(lambda: counts() and SystemClock().now() > due)
+        assert counts() == (1, 1)
+        wait_until(is_cached)
+
+
 def test_a_read_that_cannot_delete_names_the_cause_and_the_remedy(tmp_path: Path, clock) -> None:
     with pynori.open(tmp_path / "db") as db:
         tokens = db.collection("Tokens")

@@ -13,7 +13,7 @@ from pynori import limits
 from pynori.documents.shared_entry import shared_id
 from pynori.documents.watching import changes_after
 from pynori.documents.wire import ChangePage
-from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.errors import InvalidArgument, LimitExceeded, with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 
@@ -50,6 +50,7 @@ async def changes(request: Request) -> Response:
         return page
 
     page = await read(position)
+    expires_in_ms = with_our_errors(database.expiry.ms_until_due)(request.server.clock)
     if wait_ms and not page.changes and not page.has_more:
         database.listen(committed.set)
         try:
@@ -62,6 +63,7 @@ async def changes(request: Request) -> Response:
             database.unlisten(committed.set)
         if database.last_etag != etag:
             page = await read(page.position)
+    page.expires_in_ms = expires_in_ms
     return json_response(page)
 
 

@@ -59,9 +59,12 @@ async def page(orchestrator: Orchestrator) -> Response:
         for buckets, place in places
         if (shared := sharding.intersection(shard.buckets, buckets))
     ]
-    joined = _join(parts, await together(_read(orchestrator, part, 0) for part in parts))
+    first_pages = await together(_read(orchestrator, part, 0) for part in parts)
+    joined = _join(parts, first_pages)
     if wait_ms and not joined.changes and not joined.has_more:
         joined = _join(parts, await _wait_for_changes(orchestrator, parts, wait_ms))
+    times_ms = [first.expires_in_ms for first in first_pages if first.expires_in_ms is not None]
+    joined.expires_in_ms = min(times_ms, default=None)
     return json_response(joined)
 
 
