@@ -17,6 +17,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import dumps, exit_codes
+from pynori.cli.export_rules import SourceRules, read_served_rules
 from pynori.cli.files import write_lines
 from pynori.cli.named_database import is_served_encrypted
 from pynori.cli.outputs import open_output, output_key, with_protection
@@ -26,6 +27,7 @@ from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
+from pynori.importer.contents import with_ttl
 from pynori.importer.extensions import extension_kind
 from pynori.letters import to_lower
 from pynori.text.filters import lower
@@ -77,7 +79,8 @@ class _Document(msgspec.Struct):
     "--format",
     "form",
     type=click.Choice(["jsonl", "dump"], case_sensitive=False),
-    help="A dump is in RavenDB's format and includes indexes.  [default: dump for *.ravendbdump, else jsonl]",
+    help="A dump is in RavenDB's format, and includes unique rules, indexes and schemas.  "
+    "[default: dump for *.ravendbdump, else jsonl]",
 )
 @click.option("--gzip", is_flag=True, help="Dumps: compress with gzip instead of zstd, for older versions of RavenDB.")
 @click.option(
@@ -98,6 +101,8 @@ def command(
     pynori export --database shop --output shop.jsonl
     pynori export --database shop --collection Orders --output orders.jsonl.gz
     pynori export --folder shop --output shop.ravendbdump
+
+    JSON lines keep the expiry of each document. Only a dump has unique rules, indexes and schemas.
 
     Only you can read the file. An encrypted database needs --output-key-file or --in-the-clear.
     """
@@ -186,6 +191,7 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
 
     with ExitStack() as stack:
         if isinstance(source, _Served):
+            rules = read_served_rules(source.client, source.name)
             statistics = source.client.get_json(database_path(source.name, "/stats"))
             conflict_count = statistics.get("CountOfDocumentsConflicts")
             read = _everything if not documents_only and _carries(statistics) else _documents
@@ -193,14 +199,17 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
         else:
             from pynori.documents.export.writing import exported_text
 
+            rules = SourceRules(*source.read_rules())
             conflict_count = source.database.conflict_count
             snapshot = stack.enter_context(closing(source.database.snapshot()))
             lines = exported_text(snapshot, collection or "", True, not documents_only)
         if conflict_count and documents_only:
             why = f"--documents-only would leave out the documents in conflict, and this database has {conflict_count}"
             end(exit_codes.CONFLICT, f"{why}. Resolve them, or export without that option.")
-        count = write_lines(file, map(counted, lines))
-    return f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
+        left_out = rules.describe_left_out(collection)
+        count = write_lines(file, map(counted, map(with_ttl, lines) if rules.has_expiration else lines))
+    summary = f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
+    return f"{summary}\n{left_out}" if left_out else summary
 
 
 def _carries(statistics: dict[str, object]) -> bool:

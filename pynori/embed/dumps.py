@@ -131,6 +131,11 @@ class OpenFolder:
         if record:
             self._schemas.follow(record)
 
+    def read_rules(self) -> tuple[Mapping[str, Any], bool]:
+        """Return the database's record, and whether it has static indexes."""
+        record = read_record(self._directory, self.database.id, self.database.options.key)
+        return record.fields, bool(self._definitions.index_tables(self.database.name)[0])
+
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
         if data_directory_of(self._directory) is not None:
             what = "the record, identities and compare-exchange values"

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from pynori.documents.export.versions import is_archived
-from pynori.importer.contents import collection_of, content_digest, is_same_document, merged
+from pynori.importer.contents import collection_of, content_digest, is_same_document, merged, with_ttl
 from pynori.importer.documents import DocumentMaker, Rejected
 from pynori.importer.extensions import as_line, conflict_version, extension_kind, owner_of
 from pynori.importer.ledger import Ledger, fingerprint
@@ -173,6 +173,8 @@ class Admission:
             step.body = merged(stored, step.body, row.blank_names)
         if is_same_document(stored, step.body):
             step.is_done = is_archived(stored) or not is_archived(step.body)
+        elif not is_chosen and is_same_document(with_ttl(stored), step.body):
+            step.is_done = True  # The export has marked this very document.
         elif not is_chosen and receipts.has_stored(step.id, content_digest(step.body)):
             step.is_done = True  # The row is imported, and its document was edited afterwards.
         else:

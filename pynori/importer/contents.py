@@ -62,6 +62,21 @@ def content_digest(json: bytes) -> int:
     return xxh3_64_of(_canonical_content(json))
 
 
+def with_ttl(json: bytes) -> bytes:
+    """Return a document with the mark by which its `@expires` holds in any database. Other JSON stays as it is."""
+    if b'"@expires"' not in json:
+        return json
+    try:
+        members = _decode_members(json)
+        metadata = _decode_members(members.get("@metadata", b"{}"))
+    except _UNREADABLE:
+        return json
+    expires = bytes(metadata.get("@expires", b""))
+    if not expires.startswith(b'"') or expires == b'""' or bytes(metadata.get("@ttl", b"")) == b"true":
+        return json
+    return msgspec.json.encode({**members, "@metadata": {**metadata, "@ttl": True}})
+
+
 def collection_of(json: bytes) -> str:
     """Return the name of a document's collection in lower case."""
     try:

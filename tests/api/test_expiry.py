@@ -1,6 +1,7 @@
 """Expiry in transactions, read-only folders, copies of a database, and under a clock that a test has set."""
 
 import asyncio
+import json
 import random
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ import pynori
 from pynori.client.http import HttpClient
 from pynori.documents.guards import Guards, PrecedenceRequest
 from pynori.dumps import importing
-from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
+from pynori.errors import ConcurrencyError, DuplicateValue, InvalidArgument, PynoriError, SchemaViolation
 from pynori.importer import run as importer_run
 from pynori.runtime.time.clock import SystemClock
 from tests.api.test_verbs import run
@@ -188,6 +189,59 @@ def test_the_import_and_export_of_a_folder_meet_no_expired_document(tmp_path: Pa
         assert list(target.scan()) == [{"is_new": True}] and not target.collection("Tokens").attachments(1).all()
 
 
+@pytest.fixture(params=["folder", "server"])
+def source(request, tmp_path: Path, monkeypatch) -> tuple[str, list[str]]:
+    """The address of an empty database, and the options that name it to a command."""
+    monkeypatch.chdir(tmp_path)
+    if request.param == "folder":
+        return "source", ["--folder", "source"]
+    url = request.getfixturevalue("url")
+    server_url, _, name = url.rpartition("/")
+    return url, ["--url", server_url, "--database", name]
+
+
+def test_json_lines_do_not_make_a_document_of_configured_expiration_last_for_ever(source, monkeypatch) -> None:
+    address, options = source
+    with pynori.open(address) as db, pynori.open("target") as target:
+        db.put("tokens/1", {"@metadata": {"@expires": "2900-01-01"}})
+        db.put("tokens/2", {"@expires": "2900-01-01", "@metadata": {"@expires": None}})
+        target.put("invoices/1", {"@metadata": {"@expires": "2001-01-01"}})
+    assert "@ttl" not in run("export", *options).stdout
+    with pynori.open(address) as db:
+        db.backend.operations.configure("Expiration", {})
+    run("export", *options, "--output", "all.jsonl")
+    run("import", "all.jsonl", *options)  # It differs from nothing there.
+    run("import", "all.jsonl", "--folder", "target")
+    SetClock(monkeypatch, 2999)
+    with pynori.open("target", read_only=True) as target:
+        assert [document.id for document in target.scan()] == ["invoices/1", "tokens/2"]
+    monkeypatch.undo()
+
+
+def test_json_lines_do_not_leave_out_rules_in_silence_and_a_dump_has_them(source) -> None:
+    address, options = source
+    with pynori.open(address) as db:
+        db.put("notes/1", {})
+    assert "dump" not in run("export", *options).stderr
+    with pynori.open(address) as db:
+        tokens = db.collection("Tokens", unique=["user"], indexes=["kind"])
+        tokens.put({"user": "ada"})
+        tokens.set_schema({"required": ["user"]})
+        db.put_index("ByUser", BY_USER)
+    result = run("export", *options)
+    assert "unique rules, indexes and schemas were not exported" in result.stderr and "--format dump" in result.stderr
+    assert all("@metadata" in json.loads(line) for line in result.stdout.splitlines())
+    assert "dump" not in run("export", *options, "--collection", "Notes").stderr
+    for folder, choice in (("all", []), ("one", ["--collection", "Tokens"])):
+        run("export", *options, *choice, "--output", f"{folder}.ravendbdump")
+        run("import", f"{folder}.ravendbdump", "--folder", folder, "--create")
+        with pynori.open(folder) as db:
+            assert db.query("from index ByUser") and db.backend.parts().catalog.indexes
+            for document, error in (({"user": "ada"}, DuplicateValue), ({}, SchemaViolation)):
+                with pytest.raises(error):
+                    db.collection("Tokens").put(document)
+
+
 def import_while_a_token_expires(monkeypatch, clock, file: str, *options: str, code: int = 0) -> pynori.Database:
     """Import a token over one that expires after the import has compared them, and return the target."""
     with pynori.open("source") as source, pynori.open("target") as target:
@@ -320,11 +374,11 @@ def test_a_read_that_cannot_delete_names_the_cause_and_the_remedy(tmp_path: Path
     with pynori.open(tmp_path / "db") as db:
         tokens = db.collection("Tokens")
         tokens.put({}, id=1, ttl=60)
-        shutil.copytree(tmp_path / "db", tmp_path / "copy")
+        shutil.copytree(tmp_path / "db", tmp_path / "copy", ignore=shutil.ignore_patterns("socket"))
         shutil.rmtree(tmp_path / "db")
         clock.tick(61)
         for read in (lambda: tokens.get(1), lambda: len(tokens)):
-            with pytest.raises(PynoriError, match="expired document has to be deleted.*was deleted.*read_only=True"):
+            with pytest.raises(PynoriError, match=r"expired document has to be deleted.*was deleted.*read_only=True"):
                 read()
     with pynori.open(tmp_path / "copy", read_only=True) as db:
         assert db.get("tokens/1") is None and len(db) == 0
