@@ -2,11 +2,15 @@
 
 The record is in the cluster's state, which a program that opens the folder does not read. With the copy, the rules hold
 for that program too, also after the folder has been moved.
+
+A copy that cannot be replaced is emptied, which needs no room on the disk, and no program opens a folder with an empty
+one. If that fails too, so does the request that has changed the rules.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -20,9 +24,10 @@ from pynori.parts import schemas
 from pynori.parts.catalog import DatabaseCatalog
 from pynori.parts.part import Part, Record
 from pynori.runtime.files import filesystem
-from pynori.runtime.files.bound_folder import real_path
-from pynori.runtime.files.folders import RULES_FILE
+from pynori.runtime.files.bound_folder import real_path, require_own_files
+from pynori.runtime.files.folders import RULES_FILE, sync_directory
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.system.host import sync_file
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
@@ -38,6 +43,11 @@ def read_rules_file(directory: Path, key: Key | None) -> dict[str, Any]:
     """Return the fields of the record that a server has left in a folder. Raises Corrupt or StorageFailed."""
     path = directory / RULES_FILE
     try:
+        if path.stat().st_size == 0:
+            raise StorageFailed(
+                f"the rules of the database are unknown, because its server could not write {real_path(path)}. Remove "
+                "the cause that its /health has reported, and start it. Deleting the file gives up the rules here."
+            )
         content = msgspec.json.decode(read_file(path, key), type=_Content)
     except FileNotFoundError:
         return {}
@@ -60,6 +70,18 @@ def _save(directory: Path, fields: dict[str, Any], key: Key | None) -> None:
     replace_file(directory / RULES_FILE, msgspec.json.encode(_Content(FORMAT, fields)), key)
 
 
+def _empty(directory: Path) -> None:
+    """Leave an empty file in place of an outdated or missing one. This blocks. Raises OSError."""
+    path = directory / RULES_FILE
+    require_own_files(path)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
+    try:
+        sync_file(descriptor)
+    finally:
+        os.close(descriptor)
+    sync_directory(directory)
+
+
 class RulesFile(Part):
     """Writes the file of one instance, in a thread."""
 
@@ -69,8 +91,9 @@ class RulesFile(Part):
         self._catalog = catalog
         self._sources: tuple[object, object] | None = None  # from which `_wanted` was made
         self._wanted: dict[str, Any] = {}
-        self._saved: dict[str, Any] | None = None  # None: the file has not been compared yet
+        self._saved: dict[str, Any] | None = None  # None: the file has not been compared yet, or could not be saved
         self._failure = ""
+        self._is_misleading = False  # The file is outdated, and yet a program would trust it.
         self._saving: asyncio.Task[None] | None = None
 
     def follow(self, record: Record) -> None:
@@ -91,13 +114,32 @@ class RulesFile(Part):
             try:
                 await asyncio.to_thread(_save, directory, fields, self._database.options.key)
             except (OSError, PynoriError) as error:
+                self._saved = None
+                await self._withdraw(directory)
                 self._failure = str(error)
                 return
             self._saved = fields
             self._failure = ""
+            self._is_misleading = False
+
+    async def _withdraw(self, directory: Path) -> None:
+        try:
+            await asyncio.to_thread(_empty, directory)
+        except OSError:
+            self._is_misleading = True
+        else:
+            self._is_misleading = False
 
     async def finish(self) -> None:
-        """Wait until the file has the rules of the last record, or has failed to get them."""
+        """Wait until the file has the rules of the last record, or is empty. Raises StorageFailed if neither."""
+        await self._attempt()
+        if self._is_misleading:
+            raise StorageFailed(
+                f"the rules of database '{self._database.name}' cannot be written to its folder, where they would not "
+                f"hold while the server is stopped: {self._failure}"
+            )
+
+    async def _attempt(self) -> None:
         self._start()
         if self._saving is not None:
             await asyncio.wait({self._saving})
@@ -109,4 +151,4 @@ class RulesFile(Part):
         return [Problem("rules-file", f"the copy of its rules in its folder is outdated: {self._failure}")]
 
     async def close(self) -> None:
-        await self.finish()
+        await self._attempt()

@@ -10,7 +10,7 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.documents import value_indexes as value_index_module
-from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation, UnknownField
+from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation, StorageFailed, UnknownField
 from tests.api.rules import with_forced_rules
 from tests.api.value_worlds import RUNS_UNTIL_INDEXED, built_count, check, value_indexes
 from tests.servers import RestartableServer
@@ -91,6 +91,42 @@ def test_rules_hold_in_the_folder_of_a_stopped_server_and_in_what_is_made_of_it(
                 db.collection("Users").put({"email": "ada"})
             with pytest.raises(SchemaViolation):
                 db.collection("Users").put({})
+
+
+@pytest.mark.parametrize("has_earlier_copy", [False, True])
+def test_a_folder_whose_rules_could_not_be_written_takes_no_duplicates(tmp_path, has_earlier_copy):
+    folder = tmp_path / "data/Databases/Shop"
+    server = RestartableServer(tmp_path / "data").start()
+    try:
+        with pynori.open(f"{server.url}/Shop") as db:
+            db.collection("Users", unique=["name"] if has_earlier_copy else []).put({"email": "ada"})
+            (folder / "rules.new").mkdir()
+            db.collection("Users", unique=["email"])
+        server.kill()
+        with pytest.raises(StorageFailed, match="its server could not write"):
+            pynori.open(folder)
+        (folder / "rules.new").rmdir()
+        server.start()
+        with pynori.open(f"{server.url}/Shop"):
+            wait_until(lambda: (folder / "rules.json").stat().st_size)
+    finally:
+        server.kill()
+    with pynori.open(folder) as db, pytest.raises(DuplicateValue):
+        db.collection("Users").put({"email": "ada"})
+
+
+def test_a_declaration_fails_if_the_folder_cannot_even_be_marked_as_outdated(tmp_path):
+    server = RestartableServer(tmp_path).start()
+    try:
+        with pynori.open(f"{server.url}/Shop") as db:
+            (tmp_path / "Databases/Shop/rules.json").mkdir()
+            for _ in range(2):
+                with pytest.raises(StorageFailed, match="cannot be written to its folder"):
+                    db.collection("Users").set_schema({"required": ["email"]})
+            with pytest.raises(StorageFailed, match="cannot be written to its folder"):
+                db.collection("Users", unique=["email"]).put({"email": "ada"})
+    finally:
+        server.kill()
 
 
 def test_an_imported_rule_keeps_the_duplicates_that_it_had(tmp_path):
