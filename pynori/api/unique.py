@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from pynori.api.backend import Load
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
-from pynori.documents.unique_rules import FieldReading, Path, UnfitRule, UniqueRule, value_under
+from pynori.documents.unique_rules import FieldReading, FieldType, Path, UnfitRule, UniqueRule, value_under
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 if TYPE_CHECKING:
@@ -143,7 +143,9 @@ def duplicates_under(documents: Documents[Any], rules: list[UniqueRule], *, are_
 
 
 def refuse_other_readings(documents: Documents[Any], rule: UniqueRule) -> None:
-    """Raise UnfitRule if the class gives a stored document another value than it has under a rule."""
+    """Raise UnfitRule if the class gives a document another value than it has under a rule, or is known to do so."""
+    from pynori.api.unique_classes import changes_case  # slow to import
+
     with closing(_read_suspects(documents, [], needs_class=True)) as all_stored:
         for stored in all_stored:
             if value_under(rule, _as_read(documents, stored)) != value_under(rule, stored.json):
@@ -152,6 +154,14 @@ def refuse_other_readings(documents: Documents[Any], rule: UniqueRule) -> None:
                     f"than document '{stored.id}' stores. Open the collection without unique=, and put each such "
                     "object again, which stores its value."
                 )
+    if rule.ignores_case:
+        return
+    for path, reading in rule.readings_by_path.items():
+        if reading.type in (FieldType.ANY, FieldType.STRING) and changes_case(documents.root, path):
+            raise UnfitRule(
+                f"'{'.'.join(path)}' cannot have a case-sensitive rule, because the class changes its case, and would "
+                "read duplicates if another client stored both spellings. Use pynori.Unique(..., ignore_case=True)."
+            )
 
 
 def _as_read(documents: Documents[Any], stored: Stored) -> bytes:

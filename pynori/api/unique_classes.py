@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
+from datetime import time, timedelta
 from decimal import Decimal
 from functools import lru_cache
+from types import SimpleNamespace
 from typing import Annotated, Any, Final, NamedTuple
 from uuid import UUID
 
@@ -15,6 +18,7 @@ from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen
 from pynori.api.values import adapted_value, to_json
 from pynori.documents.unique_rules import FieldReading, FieldType, Path
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower, to_upper
 from pynori.runtime.time.builtin import Builtin
 
 _TYPES: Final[dict[Any, FieldType]] = {
@@ -26,7 +30,10 @@ _TYPES: Final[dict[Any, FieldType]] = {
     Builtin.DATE: FieldType.DATE,
     Builtin.DATETIME: FieldType.DATETIME,
     UUID: FieldType.UUID,
+    time: FieldType.TIME_OF_DAY,
+    timedelta: FieldType.DURATION,
 }
+_MIXED_CASE_SAMPLES: Final = ("AdaByron", "Ada@Example.com")
 
 
 class ClassField(NamedTuple):
@@ -71,7 +78,16 @@ def _type_of(path: FieldPath) -> FieldType:
     if path.reading is Reading.UNKNOWN or path.is_list or len(path.stored_types) != 1:
         return FieldType.ANY
     (stored_type,) = path.stored_types
+    if stored_type in (bytes, bytearray) and _reads_base64(path):
+        return FieldType.BASE64
     return _TYPES.get(stored_type, FieldType.ANY)
+
+
+def _reads_base64(path: FieldPath) -> bool:
+    """Return whether bytes are stored in Base64. Unless its model says so, pydantic stores them as a string."""
+    if path.writer is None:
+        return not path.is_lax
+    return bool(path.writer.of.model_config.get("val_json_bytes") == "base64")
 
 
 def _may_be_time(kind: Any) -> bool:
@@ -81,6 +97,40 @@ def _may_be_time(kind: Any) -> bool:
 
 def _omits_defaults(shape: Shape) -> bool:
     return shape.library == "msgspec" and shape.of.__struct_config__.omit_defaults
+
+
+# ---- code that changes case
+
+
+def changes_case(root: FieldPath, names: Path) -> bool:
+    """Return whether a class turns a string under these stored names into lower or upper case when it reads it.
+
+    Only running its code can tell that, so this tries some samples. False may also mean that it has refused them.
+    """
+    holders = list(filter(None, map(shapes.shape_of, shapes.options_of(root.kind))))
+    fields: list[tuple[Shape, FieldShape]] = []
+    for name in names:
+        fields = [(shape, shape.by_name[name]) for base in holders for shape in base.family() if name in shape.by_name]
+        holders = [
+            shape for _, field in fields for shape in map(shapes.shape_of, shapes.options_of(field.kind)) if shape
+        ]
+    results = ((sample, _read_sample(*field, sample)) for field in fields for sample in _MIXED_CASE_SAMPLES)
+    return any(isinstance(result, str) and result in (to_lower(sample), to_upper(sample)) for sample, result in results)
+
+
+def _read_sample(shape: Shape, field: FieldShape, sample: str) -> Any:
+    """Return what the code of a class makes of a value in one field, on an object that lacks the others."""
+    holder: Any = SimpleNamespace(**{field.attribute: sample})
+    with suppress(Exception):  # The code may fail in any way, also after it has changed the value.
+        if shape.library == "pydantic":
+            holder = shape.of.model_construct()
+            shape.of.__pydantic_validator__.validate_assignment(holder, field.attribute, sample)
+        elif field.converter is not None:
+            setattr(holder, field.attribute, field.converter(sample))
+        for hook in ("__post_init__", "__attrs_post_init__"):
+            if hasattr(shape.of, hook):
+                getattr(shape.of, hook)(holder)
+    return vars(holder).get(field.attribute)
 
 
 # ---- defaults

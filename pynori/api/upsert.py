@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import MAXYEAR, MINYEAR
 from functools import partial
-from itertools import product
+from itertools import product, takewhile
 from typing import Any, Final
 from uuid import UUID
 
@@ -242,7 +242,11 @@ def _test_for(rule: UniqueRule, reading: FieldReading, path: Path, text: bytes, 
     if reading.type is FieldType.UUID and isinstance(value, str):
         with suppress(ValueError):
             return typed_column, "in", [str(UUID(value))], _ANY_VALUE
-    if reading.column_reading is not ColumnReading.JSON:
+    if reading.type is FieldType.BASE64 and isinstance(value, str):
+        # Spellings differ only in their last digit, their padding, and the digits that are not letters or numbers.
+        common_start = "".join(takewhile(str.isalnum, value.rstrip("=")[:-1]))[:_OPERAND_LENGTH_MAX]
+        return (typed_column, "starts", [common_start], _ANY_VALUE) if common_start else None
+    if reading.column_reading is not ColumnReading.JSON or reading.type in (FieldType.TIME_OF_DAY, FieldType.DURATION):
         return None
     column = path, ColumnReading.FOLDED if rule.ignores_case else ColumnReading.JSON, False, False, None
     if isinstance(value, str) and rule.ignores_case:

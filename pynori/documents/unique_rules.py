@@ -50,6 +50,9 @@ class FieldType(StrEnum):
     DATE = "date"
     DATETIME = "datetime"
     UUID = "uuid"
+    TIME_OF_DAY = "time"
+    DURATION = "duration"
+    BASE64 = "base64"
 
 
 _COLUMN_READINGS: Final = {
@@ -60,6 +63,8 @@ _COLUMN_READINGS: Final = {
     FieldType.DATETIME: ColumnReading.DATETIME,
     FieldType.UUID: ColumnReading.UUID,
 }
+# The readings that no find has. See `Reading` in `ext/pynori_core/values/__init__.pxd`.
+_RULE_READINGS: Final = {FieldType.TIME_OF_DAY: 14, FieldType.DURATION: 15, FieldType.BASE64: 16}
 
 
 class FieldReading(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -79,7 +84,8 @@ class FieldReading(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
     def for_writer(self) -> dict[str, Any]:
         """Return its members in the writer's form of a rule. There are none if it changes no comparison."""
         default = msgspec.Raw(self.default.encode()) if self.default else None
-        members = {"Reading": self.column_reading, "Default": default, "OtherPaths": self.other_paths}
+        reading = _RULE_READINGS.get(self.type, self.column_reading)
+        members = {"Reading": reading, "Default": default, "OtherPaths": self.other_paths}
         return {name: value for name, value in members.items() if value}
 
 

@@ -1,12 +1,13 @@
 """A rule stores how its class reads each field, so the writer enforces that for clients without the class."""
 
 from dataclasses import field, make_dataclass
-from datetime import date, datetime
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import IntEnum
 from typing import Annotated
 from uuid import UUID, uuid4
 
+import attrs
 import msgspec
 import pydantic
 import pytest
@@ -28,6 +29,9 @@ GROUPS = {
     UUID: [f'"{KEY}" "{KEY.upper()}" "{UUID(KEY).hex}" "urn:uuid:{KEY}" "{{{KEY}}}"', f'"{KEY}0"', "5"],
     date: ['"2026-03-01" "2026-03-01T00:00:00"', '"2026-03-02"', '"never"'],
     datetime: ['"2026-03-01T10:00:00" "2026-03-01T10:00:00.000"', '"2026-03-01T10:00:00Z" "2026-03-01T12:00+02:00"'],
+    time: ['"10:00:00" "10:00" "10:00:00.0000000"', '"10:00:00Z" "11:30:00+0130" "09:00-01:00" 36000', '"10:00:00.5"'],
+    timedelta: ['"PT3600S" "PT1H" "pt60m" "1:00:00" 3600', '"-P1DT0.5S" "-1d,00:00:00.5"', '"P1M" "P30D"', '"PT1M"'],
+    bytes: ['"YQ==" "YR==" "YQ"', '"+/8=" "-_8="', '"yQ=="', '"YWI="', '""', "5"],
     Level: ["1 1.0", "2"],
     str | int: ["1 1.0", "true", '"1"', str(10**30), f"1e30 {int(1e30)}"],
 }
@@ -116,6 +120,56 @@ def test_a_stored_value_that_a_validator_changes_is_refused_unless_the_rule_cove
         memory.collection(user, unique=["name"])
 
 
+def lower_name(user):
+    user.name = user.name.lower()
+
+
+class Validated(pydantic.BaseModel):
+    name: str
+    age: int
+
+    @pydantic.field_validator("name")
+    @classmethod
+    def normalize(cls, name):
+        return name.strip().lower()
+
+
+@pytest.mark.parametrize(
+    ("kind", "path"),
+    [
+        (Validated, "name"),
+        (row_class(("user", Validated | None)), "user.name"),
+        (pydantic.create_model("User", name=(pydantic.constr(to_upper=True), ...)), "name"),
+        (attrs.make_class("User", {"name": attrs.field(type=str, converter=str.lower)}), "name"),
+        (make_dataclass("User", [("name", str)], namespace={"__post_init__": lower_name}), "name"),
+        (msgspec.defstruct("User", [("name", str)], namespace={"__post_init__": lower_name}), "name"),
+    ],
+)
+def test_a_class_that_changes_case_cannot_declare_a_rule_that_would_let_duplicates_in(memory, kind, path):
+    with pytest.raises(InvalidArgument, match="ignore_case=True"):
+        memory.collection(kind, "Rows", unique=[path])
+    assert memory.catalog() == {}
+    memory.collection(kind, "Others", unique=[pynori.Unique(path, ignore_case=True)])
+
+
+def test_a_validator_that_keeps_the_case_allows_a_case_sensitive_rule(memory):
+    code = pydantic.create_model("Code", v=(Annotated[str, pydantic.AfterValidator(str.strip)], ...))
+    assert len(memory.collection(code, unique=["v"]).put_many([code(v="a"), code(v="A")])) == 2
+
+
+def test_one_time_of_day_in_two_zones_is_a_duplicate(memory):
+    row = row_class(("v", time))
+    rows = memory.collection(row, unique=["v"])
+    rows.put(row(time(10, tzinfo=UTC)))
+    with pytest.raises(DuplicateValue):
+        rows.put(row(time(11, tzinfo=timezone(timedelta(hours=1)))))
+
+
+def test_bytes_that_pydantic_stores_as_a_string_are_not_taken_for_base64(memory):
+    row = pydantic.create_model("Row", v=(bytes, ...))
+    assert len(memory.collection(row, unique=["v"]).put_many([row(v=b"YQ"), row(v=b"YR")])) == 2
+
+
 def test_an_omitted_default_that_only_some_classes_have_is_refused(memory):
     door = msgspec.defstruct("Door", [("key", str, "a")], omit_defaults=True)
     with pytest.raises(InvalidArgument, match="Remove omit_defaults"):
@@ -164,6 +218,9 @@ def test_a_malformed_reading_is_refused(memory, readings):
         (UUID, None, {"old": KEY.upper()}, UUID(KEY)),
         (Decimal, None, {"v": "1.50"}, Decimal("1.5")),
         (date, None, {"old": "2026-03-01"}, date(2026, 3, 1)),
+        (time, None, {"v": "10:00:00.000"}, time(10)),
+        (timedelta, None, {"old": "PT1H"}, timedelta(hours=1)),
+        (bytes, None, {"v": "YWJjZB=="}, b"abcd"),
         (bool, True, {}, True),
         (bool, True, {"old": 0}, False),
     ],

@@ -125,6 +125,9 @@ VALUE_COUNTS = {
     "date": 25,
     "datetime": 26,
     "uuid": 30,
+    "time": 30,
+    "duration": 30,
+    "base64": 30,
 }
 
 

@@ -31,6 +31,9 @@ cdef enum Reading:                     # how a column reads a stored value; part
     READ_FOLDED_ID = 11                # as READ_ID, with strings in lower case
     READ_INSTANT = 12                  # as READ_JSON, but a timestamp with a zone is its instant
     READ_FOLDED_INSTANT = 13
+    READ_TIME_OF_DAY = 14              # From here on, only unique rules have them, and no value is irregular.
+    READ_DURATION = 15
+    READ_BASE64 = 16
 
 cdef enum KeyForm:
     FORM_ENTRY                         # A long value is shortened, and ends with a hash.

@@ -12,6 +12,7 @@ The parts of this extension module are listed from the bottom up: a part uses on
 include "key_lists.pyx"
 include "keys.pyx"
 include "columns.pyx"
+include "spellings.pyx"
 include "rules.pyx"
 include "entries.pyx"
 include "records.pyx"

@@ -2,7 +2,8 @@
 
 Such a column has the bytes of the one that a find of the same class asks for, so the index serves that find. But a rule
 cannot leave an irregular value to the class. It *converts* the value as the class would, such as "5" to 5, and compares
-one that it cannot convert as it is stored.
+one that it cannot convert as it is stored. Finds have no columns for times of day, durations and bytes, so a rule
+converts all values of those.
 
 `pynori/documents/unique_rules.py` encodes the rules.
 """
@@ -12,7 +13,7 @@ from libc.stdio cimport snprintf
 from libc.stdlib cimport strtod
 from libc.string cimport memcpy, strlen
 
-from pynori_core.base cimport OK, Output, load32, output_append, output_byte
+from pynori_core.base cimport OK, Output, load32, output_append, output_byte, output_init, output_release
 from pynori_core.conditions cimport element_of, is_digit, iso_ticks, member_of, root_of
 from pynori_core.documents cimport Text
 from pynori_core.encoding cimport (
@@ -129,6 +130,39 @@ cdef bint uuid_convert(Text text, uint8_t* uuid) noexcept nogil:
     return count == UUID_DIGIT_COUNT
 
 
+cdef bint microseconds_encode(Output* output, const BlittableValue* value, uint8_t reading,
+                              KeyForm form) noexcept nogil:
+    """Append the key of a time of day or of a duration. Return False if the value is not one."""
+    cdef bint has_zone = True
+    cdef int64_t microseconds = 0
+    cdef double seconds = 0
+    cdef bint is_valid = False
+    if blittable_is_number(value):
+        is_valid = blittable_double(value, &seconds) == OK and seconds_convert(seconds, &microseconds)
+    elif value.type == BLITTABLE_STRING and reading == READ_DURATION:
+        is_valid = duration_convert(text_of_string(value), &microseconds)
+    elif value.type == BLITTABLE_STRING:
+        is_valid = time_of_day_convert(text_of_string(value), &microseconds, &has_zone)
+    if is_valid:
+        time_encode(output, microseconds)
+    if is_valid and form == FORM_SORT:     # A naive time equals no aware one.
+        output_byte(output, has_zone)
+    return is_valid
+
+
+cdef int base64_encode(Output* output, Text text, const Column* column, KeyForm form) noexcept nogil:
+    """Append the key that all spellings of the same bytes have."""
+    cdef Output spelling
+    cdef int flags = 0
+    output_init(&spelling, 0)
+    key_append(&spelling, text, False)
+    if spelling.failure == OK:
+        flags = string_encode(output, Text(spelling.data, base64_normalize(spelling.data, spelling.size)), column, form)
+    output.failure = output.failure or spelling.failure
+    output_release(&spelling)
+    return flags
+
+
 cdef int converted_encode(Output* output, BlittableValue value, const Column* column, KeyForm form) noexcept nogil:
     """As `value_encode`, and with the same key for a regular value. No value is irregular here.
 
@@ -141,6 +175,10 @@ cdef int converted_encode(Output* output, BlittableValue value, const Column* co
     cdef int64_t ticks
     if value.type == BLITTABLE_NULL or value.type >= BLITTABLE_OBJECT:
         return value_encode(output, &value, column, form)
+    if reading in (READ_TIME_OF_DAY, READ_DURATION) and microseconds_encode(output, &value, reading, form):
+        return 0
+    if reading == READ_BASE64 and value.type == BLITTABLE_STRING:
+        return base64_encode(output, text_of_string(&value), column, form)
     if number_convert(output, &value, reading, &rounded):
         if form != FORM_SORT:
             return rounded_encode(output, &value, rounded, reading, form)
@@ -251,7 +289,11 @@ cdef ColumnValues rule_column_read(Output* output, const Column* column, const B
         return values
     cdef size_t start = value_begin(output)
     cdef size_t key_start = output.size
-    cdef int flags = value_encode(output, &value, column, FORM_ENTRY)
+    cdef int flags
+    if column.reading >= READ_TIME_OF_DAY:
+        flags = converted_encode(output, value, column, FORM_ENTRY)
+    else:
+        flags = value_encode(output, &value, column, FORM_ENTRY)
     if flags & IS_IRREGULAR:
         output.size = key_start
         flags = converted_encode(output, value, column, FORM_ENTRY) | IS_CONVERTED
