@@ -434,6 +434,38 @@ def test_a_value_that_both_names_have_taken_stops_a_rename(memory, monkeypatch):
     assert_moved(memory)
 
 
+@pytest.mark.parametrize("refusal", [DuplicateValue, SchemaViolation])
+def test_a_rename_that_a_write_has_stopped_loses_nothing_and_says_how_to_go_on(db, monkeypatch, refusal):
+    fill(db)
+    parts, items = db.collection("Parts", unique=["number"]), db.collection("Items")
+    items.set_schema({"required": ["number"]})
+    written, value = (items, {"number": 3}) if refusal is DuplicateValue else (parts, {})
+    before_step(monkeypatch, 2, lambda: written.put(value, id="rival"))
+    with pytest.raises(refusal, match=r"Each document is in 'Parts' or in 'Items'.*call rename\(\) again"):
+        parts.rename("Items")
+    assert sorted(row.get("number", 3) for row in [*parts, *items]) == [0, 1, 2, 3, 3]
+    written.delete("rival")
+    parts.rename("Items")
+    assert_moved(db)
+    assert list(db.catalog()) == ["Items"]
+
+
+def test_an_encrypted_database_renames_and_drops_without_a_plain_name_in_its_files(tmp_path):
+    key = bytes(range(32))
+    with pynori.open(tmp_path, key=key) as db:
+        fill(db)
+        db.collection("Logs").put({})
+        assert db.collection("Parts", unique=["number"]).rename("Items") == 4
+        assert db.collection("Logs").drop() == 1
+    for content in (path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()):
+        assert not any(name in content for name in (b"Parts", b"Items", b"drawing"))
+    with pynori.open(tmp_path, key=key) as db:
+        assert_moved(db)
+        assert len(db.collection("Logs")) == 0
+        with pytest.raises(DuplicateValue):
+            db.collection("Items").put({"number": 0})
+
+
 def test_documents_need_not_fit_the_schema_that_moves_with_them(db):
     parts = fill(db)
     parts.set_schema({"required": ["name"]})
