@@ -389,5 +389,12 @@ def _delete(url: str, name: str, **parameters: Any) -> None:
     if answer["RaftCommandIndex"] < 0:
         end(exit_codes.FAILED, f"nothing was deleted: {_describe_lock(name)}")
     say_losses(answer.get("Losses", ()))
-    if answer["PendingDeletes"]:
-        say(f"node {names_of(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")
+    if not answer["PendingDeletes"]:
+        return
+    silent = f"node {names_of(answer['PendingDeletes'])} does not respond"
+    if not parameters.get("FromNodes"):
+        say(f"{silent}, and will delete its files when it is back")
+    elif parameters.get("Force"):
+        say(f"{silent}, and will remove its copy when it is back")
+    else:
+        say(f"{silent}. When it is back, it deletes its files only if the members have all its writes.")

@@ -154,7 +154,9 @@ def test_the_files_of_a_silent_node_keep_its_writes(tmp_path, monkeypatch):
         await c.server.databases.find("db").replication.close()
         await ask(c, "PUT", f"{DB}/docs?id=own", {}, 201)
         await c.stop()
-        assert "which stay in its files" in await command(a, "database", "remove-node", "db", "C")
+        output = await command(a, "database", "remove-node", "db", "C")
+        assert "which stay in its files" in output and "will delete its files" not in output
+        assert "deletes its files only if the members have all its writes" in output
         await c.start()
         await until(lambda: "unsent-writes" in keys_of_problems(c))
         await until(lambda: c.state.files.deleted_here("db") is None)
