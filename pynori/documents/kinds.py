@@ -33,6 +33,7 @@ class Flag(IntFlag):
 
     FROM_CLUSTER = 1  # The version takes precedence over concurrent ones.
     RESOLVED = 2
+    FROM_INDEX = 4
     HAS_REVISIONS = 8
     HAS_ATTACHMENTS = 16
     HAS_COUNTERS = 32

@@ -1,13 +1,19 @@
 """A kept folder with acknowledged writes that the members lack is merged or refused, and never put aside."""
 
 import shutil
+from operator import attrgetter
 
 import pytest
 
+from pynori import limits
 from pynori.cluster.commands import kept_files
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.errors import OperationFailed
+from pynori.server.databases import files
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
+from tests.documents.test_replication import with_two
 from tests.system.recovery.test_slips import keys_of_problems
 from tests.system.recovery.test_together import DB, command, create, stored
 from tests.waiting import until
@@ -79,7 +85,7 @@ def test_received_writes_that_no_heartbeat_has_reported_are_not_taken_for_unsent
         await a.server.databases.set_disabled("db", True)
         await until(lambda: c.server.databases.look_up("db")[0] is None)
         async with c.server.databases.turn("db"):
-            assert not await c.server.databases.files.has_more("db", written)
+            assert await c.server.databases.files.has_more("db", written) is False
             assert await c.server.databases.files.has_more("db", "")
 
     run(tmp_path, steps)
@@ -115,5 +121,91 @@ def test_files_that_an_earlier_release_has_kept_wait_for_a_choice(tmp_path, monk
         (folder / "unsent").touch()
         await a.server.databases.add_instance("db", "C", None)
         await until(lambda: stored(a, "own"))
+
+    run(tmp_path, steps)
+
+
+async def receive_all(receiver, sender):
+    await receiver.apply(sender.outgoing(0, "", 100, limits.MIB).frame, sender.id, sender.last_etag, "")
+
+
+def test_a_received_conflict_is_not_taken_for_an_unsent_write():
+    async def steps(here, there):
+        for number, database in enumerate((here, there)):
+            await database.put("d", b'{"n":%d}' % number)
+        await receive_all(here, there)
+        assert len(here.conflicts("d")) == 2
+        assert files._has_items_beyond(here, there.change_vector) is True
+        versions = ", ".join(version.change_vector for version in here.conflicts("d"))
+        assert files._has_items_beyond(here, versions) is False
+        await here.put("d", b"{}")
+        assert files._has_items_beyond(here, versions) is True
+
+    with_two(steps)
+
+
+@pytest.mark.parametrize("keeps_files", [True, False])
+def test_a_folder_with_a_forced_revision_in_doubt_is_neither_merged_nor_deleted(tmp_path, monkeypatch, keeps_files):
+    async def force(node):
+        await ask(node, "POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "ForceRevisionCreation", "Id": "d"}]}, 201)
+
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await until(lambda: "C" in a.state.records.topology("db").members and c.server.databases.look_up("db")[0])
+        folder = c.server.databases.files.path("db")
+        monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+        await c.server.databases.find("db").replication.close()
+        await ask(a, "PUT", f"{DB}/docs?id=d", {}, 201)
+        await force(a)
+        await receive_all(c.server.databases.find("db").database, a.server.databases.find("db").database)
+        await c.stop()
+        await command(a, "database", "remove-node", "db", "C", *["--keep-files"] * keeps_files)
+        await start_without_sending(a, c)
+        if keeps_files:
+            with pytest.raises(OperationFailed, match="may have writes"):
+                await a.server.databases.add_instance("db", "C", None)
+        else:
+            await until(lambda: folders_put_aside(folder))
+        assert not (folder / "unsent").exists()
+
+    run(tmp_path, steps)
+
+
+def test_an_unsent_deletion_is_not_purged_while_closed_files_are_read(tmp_path):
+    async def steps(cluster):
+        (a,) = await cluster.of(1)
+        await create(a, "A")
+        await ask(a, "PUT", f"{DB}/docs?id=d", {}, 201)
+        await a.server.databases.set_disabled("db", True)
+        await until(lambda: a.server.databases.look_up("db")[0] is None)
+        node_files = a.server.databases.files
+        async with a.server.databases.turn("db"):
+            purgeable_etag = await node_files._read_closed(
+                "db", node_files.path("db"), attrgetter("tombstones.etag_max")
+            )
+        assert purgeable_etag == 0
+
+    run(tmp_path, steps)
+
+
+def test_a_node_that_is_removed_and_added_while_it_has_the_files_open_puts_them_aside(tmp_path):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AC")
+        await ask(a, "PUT", f"{DB}/docs?id=shared", {}, 201)
+        await until(lambda: stored(c, "shared") and "C" in a.state.records.topology("db").members)
+        opened = c.server.databases.find("db")
+        folder = c.server.databases.files.path("db")
+        records = a.state.records
+        async with c.server.databases.turn("db"):  # The node cannot close its instance meanwhile.
+            covered = a.server.databases.find("db").database.change_vector
+            step = Delete("A", covered, "any unsent writes")
+            await records.remove_instance("db", records.topology("db"), "C", Terms(keeps_files=True), step, "", "")
+            await records.change_topology("db", lambda topology: database_topology.add(topology, "C", None))
+            await until(lambda: c.server.databases.files.awaits_decision("db"))
+            assert c.server.databases.look_up("db")[0] is opened
+        await until(lambda: not a.state.files.kept_on("db") and stored(c, "shared"))
+        assert len(folders_put_aside(folder)) == 1 and c.server.databases.find("db").database.id != opened.database.id
 
     run(tmp_path, steps)

@@ -15,13 +15,14 @@ that name puts it aside.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from pynori_core.base import EngineError
-from pynori_core.documents import DocumentStore
+from pynori_core.documents import DocumentStore, StreamItem
 from pynori_core.writer import STRONG_POSITION
 
 from pynori.cluster.model import change_vectors, sharding, strong
@@ -29,6 +30,7 @@ from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evide
 from pynori.cluster.recovery.folder_marks import read_mark
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.kinds import Flag
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.letters import to_lower
@@ -54,6 +56,8 @@ from pynori.upgrade.steps import run_steps
 _UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 _LEFT_OVER = "left-over"  # An empty file that marks a folder whose database has gone on without it.
 _REPLACES = "replaces."  # Before a raft index, an empty file in the folder that replaces what that deletion has kept.
+_TOMBSTONE_HOLDER = "closed files"
+_HEADS_PER_READ = 1_024
 
 type KeptStanding = tuple[str, int, int]  # a folder's change vector, epoch and position
 
@@ -244,10 +248,10 @@ class DatabaseFiles:
         if (covered := files.kept_covered(name)) is None:
             # Earlier releases have neither outdated the files of a removed instance nor noted what the others had.
             return None if files.kept_on(name).get(self._state.node_tag, 0) > 0 else False
-        return await self._find_items_beyond(name, covered)
+        return await self.has_more(name, covered)
 
-    async def _find_items_beyond(self, name: str, covered: str) -> bool | None:
-        """Return whether a closed database has an item that a change vector lacks, or None if it cannot be read."""
+    async def has_more(self, name: str, covered: str) -> bool | None:
+        """Return whether a closed database has an item that a change vector lacks, or None if it cannot tell."""
         if (path := self.path(name)) is None or not filesystem.exists(path):
             return False
         return await self._read_closed(name, path, partial(_has_items_beyond, covered=covered))
@@ -326,10 +330,6 @@ class DatabaseFiles:
         if self.ring is not None and not is_needed and not self.folders_named(name):
             await asyncio.to_thread(self.ring.put, database, None)
 
-    async def has_more(self, name: str, covered: str) -> bool:
-        """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
-        return await self._find_items_beyond(name, covered) is not False
-
     async def read_vector(self, name: str) -> str | None:
         """Return the change vector of a closed database: "" without files, None if they cannot be read."""
         vector, _ = await self.read_standing(name)
@@ -374,6 +374,7 @@ class DatabaseFiles:
         try:
             database = await self._open(name, path)
             try:
+                database.tombstones.hold(_TOMBSTONE_HOLDER, 0)  # A deletion may be an unsent write.
                 return await asyncio.to_thread(read, database)
             finally:
                 await database.close()
@@ -431,18 +432,38 @@ class DatabaseFiles:
             }
 
 
-def _has_items_beyond(database: Database, covered: str) -> bool:
-    """Return whether replication would send anything to an instance with the change vector `covered`. This blocks.
+def _has_items_beyond(database: Database, covered: str) -> bool | None:
+    """Return whether an instance with the change vector `covered` lacks a write, or None if in doubt. This blocks.
 
     Comparing the two vectors is not enough. An instance counts the items that it receives in its own entry too, and the
     others learn of that only with its next heartbeat.
+
+    Replication also sends some items that the vector covers. Versions in conflict, and what a rule has made of them,
+    are no news to an instance that has seen those versions. But a forced revision has only the vector of its document,
+    so nothing tells whether it was made here or received.
     """
-    position = change_vectors.read(covered).get(database.id, 0)
+    counts = change_vectors.read(covered)
+    position = counts.get(database.id, 0)
+    is_in_doubt = False
     while True:
         outgoing = database.outgoing(position, covered, items_max=1, bytes_max=1)
-        if outgoing.items or outgoing.ended:
-            return bool(outgoing.items)
+        if outgoing.items:
+            for head in _heads_between(database, position, outgoing.last_etag):
+                if not change_vectors.covers(counts, change_vectors.read(head.change_vector)):
+                    return True
+                is_in_doubt |= bool(head.item_flags & Flag.FORCED)
+        if outgoing.ended:
+            return None if is_in_doubt else False
         position = outgoing.last_etag
+
+
+def _heads_between(database: Database, after_etag: int, last_etag: int) -> Iterator[StreamItem]:
+    """Yield the items of all kinds in a range of etags, without their bodies and without the output of indexes."""
+    while after_etag < last_etag:
+        with closing(database.snapshot()) as snapshot:
+            heads = snapshot.heads_since(after_etag, min(last_etag - after_etag, _HEADS_PER_READ), extensions=True)
+        yield from (head for head in heads if head.etag <= last_etag and not head.item_flags & Flag.FROM_INDEX)
+        after_etag = heads[-1].etag if heads else last_etag
 
 
 def _create_mark(mark: Path) -> None:

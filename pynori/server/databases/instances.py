@@ -316,11 +316,13 @@ class Instances:
         covered = self._state.files.covered(name)
         if covered is not None and self._files.copies.is_strong(name):
             await self._remove_strong(name, database, is_covered=bool(covered))
-        elif covered is None or not await self._files.has_more(name, covered):
+        elif covered is None or (has_more := await self._files.has_more(name, covered)) is False:
             self._with_unsent_writes.discard(name)
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
             await self._put_aside(name, "cannot be read")
+        elif has_more is None:  # A merge could bring back deleted documents.
+            await self._put_aside(name, "may have forced revisions that the others lack")
         else:
             await self._keep_unsent_writes(name)
 
