@@ -334,8 +334,21 @@ def tls_for(addresses: Sequence[Address], options: Options) -> ClientTls | None:
     return client_tls(options, addresses)
 
 
-def not_reachable(name: str, reasons: list[str]) -> NodesNotReachable:
-    return NodesNotReachable(f"no node responds for the database '{name}': {'; '.join(reasons)}")
+def not_reachable(
+    name: str, reasons: list[str], *, has_refusal: bool = False, may_await_majority: bool = False
+) -> NodesNotReachable:
+    """Return the error for a request that no node has served.
+
+    `may_await_majority` says that a member of a strong database has taken the request, and has not responded.
+    """
+    failure = "can serve" if has_refusal else "responds for"
+    message = f"no node {failure} the database '{name}': {'; '.join(reasons)}"
+    if may_await_majority:
+        message += (
+            ". A running node may be waiting for a majority, which it does for up to "
+            f"{limits.STRONG_TIMEOUT_MS / 1_000:g} s. See its /health."
+        )
+    return NodesNotReachable(message)
 
 
 def _cache_file(given: list[Address], name: str, options: Options) -> Path | None:

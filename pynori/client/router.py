@@ -201,7 +201,12 @@ class Router:
             raise mismatch
         if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
             raise refusal
-        raise not_reachable(self._name, list(dict.fromkeys(reasons)))
+        raise not_reachable(
+            self._name,
+            list(dict.fromkeys(reasons)),
+            has_refusal=refusal is not None,
+            may_await_majority=refusal is None and self.is_strong and len(self.nodes) > 1 and bool(in_doubt),
+        )
 
     def _exchange_with_shard(self, node: Node, shard: Shard, call: Call, fields: Mapping[str, str]) -> Reply | None:
         """Send a call directly to its shard, if `node` is that shard's node.

@@ -15,9 +15,9 @@ import pytest
 
 import pynori
 from pynori.client.discovery import Discovery
-from pynori.errors import DatabaseClosed, DatabaseDoesNotExist, DuplicateValue
+from pynori.errors import DatabaseClosed, DatabaseDoesNotExist, DuplicateValue, NodesNotReachable
 from tests.servers import stop_all
-from tests.sharding.databases import EVENTUAL, Endpoint, Refused, running_cluster
+from tests.sharding.databases import EVENTUAL, STRONG, Endpoint, Refused, running_cluster
 from tests.strong.test_disasters import run_command
 from tests.waiting import wait_until
 
@@ -260,6 +260,22 @@ def test_a_node_without_a_majority_still_opens_what_it_serves(tmp_path):
                 assert db.get("things/a") is not None
                 notes = db.collection(make_dataclass("Note", [("text", str)]))  # Its class cannot be recorded.
                 assert notes[notes.put({"text": "a"}, id="notes/a")].text == "a"
+
+
+def test_a_missing_majority_is_not_reported_as_mere_silence(tmp_path):
+    with running_cluster(tmp_path, 3) as own_cluster:
+        database = own_cluster.create(0, 3, Settings=STRONG)
+        url = f"{own_cluster.nodes[0].url}/{database.name}"
+        with pynori.open(url) as patient, pynori.open(url) as hasty:
+            patient.put("things/a", {})
+            for node in own_cluster.nodes[1:]:
+                node.kill()
+            hasty.backend.router.timeout_ms = 100
+            for db, words in (hasty, "majority"), (patient, "no node can serve.*no majority"):
+                with pytest.raises(NodesNotReachable, match=words):
+                    db.get("things/a")
+        for node in own_cluster.nodes[1:]:
+            node.start()
 
 
 def test_a_handle_goes_on_through_all_that_leaves_its_database_the_same(server):
