@@ -182,10 +182,10 @@ def test_a_node_that_has_missed_the_conversion_takes_no_eventual_write(own_clust
     shutil.copytree(last.directory, tmp_path / "image")
     removal = {"DatabaseNames": [shrunk.name, pair.name], "FromNodes": ["C"], "HardDelete": True}
     shrunk.server.ask("DELETE", "/admin/databases", removal)
-    with pytest.raises(Refused, match="node C may still take writes"):
+    with pytest.raises(Refused, match=r"cannot become strong yet: node C may still take writes.*removal of its"):
         ask_for(pair, "Strong")
     ask_for(shrunk, "Strong")
-    wait_for_reason(shrunk, "node C may still take writes")
+    wait_for_reason(shrunk, "cannot become strong yet: node C may still take writes")
     last.start()
     wait_for_mode(shrunk, "Strong")
 

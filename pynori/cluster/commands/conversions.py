@@ -42,7 +42,7 @@ def make_strong(view: View, fields: Fields, index: int) -> None:
 
     fields: also sealed, the tags of the instances that were compared; sources, the ids of the equal ones.
     """
-    held_names.refuse_held(view, fields["name"])
+    held_names.refuse_conversion(view, fields["name"])
     make_strong_if(view, fields, index, strong.is_wanted(view.record(fields["name"])))
 
 

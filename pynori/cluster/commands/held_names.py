@@ -78,6 +78,16 @@ def refuse_held(view: View, name: str) -> None:
         )
 
 
+def refuse_conversion(view: View, name: str) -> None:
+    """Raise OperationFailed if a database cannot become strong, because its name is held."""
+    if holders := holders_of(view, name):
+        raise OperationFailed(
+            f"database '{name}' cannot become strong yet: node {', '.join(sorted(holders))} may still take writes, "
+            "because it has not confirmed the removal of its copy. Start or reconnect that node. If it is lost, switch "
+            "it off, and remove it with `pynori cluster remove`."
+        )
+
+
 def if_free(create: Callable[[View, Fields, int], Any]) -> Callable[[View, Fields, int], Any]:
     """Return a command that creates a database, whose record is in the field `record`, only if its name is free."""
 

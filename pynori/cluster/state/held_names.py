@@ -35,7 +35,7 @@ class HeldNames:
     async def wait_for_conversion(self, name: str) -> None:
         """Return when the removed instances of a database are closed. Raises OperationFailed if a node is away."""
         await self._wait_while(lambda view: held_names.holders_of(view, name).difference(self._replica.away()))
-        held_names.refuse_held(self._view(), name)
+        held_names.refuse_conversion(self._view(), name)
 
     async def _wait_while(self, condition: Callable[[View], object]) -> None:
         with suppress(TimeoutError):
