@@ -363,7 +363,7 @@ def test_the_aggressive_cache_does_not_count_an_expired_document(server, late_fi
             return bool(counts()) and "queries" not in routes
 
         wait_until(is_cached)
-        due = SystemClock().now() + timedelta(seconds=2)
+        due = SystemClock().now() + timedelta(seconds=1.5)  # between two requests of the watch, which settle
         tokens.put({"user": "ada", "@metadata": {"@expires": due.isoformat()}}, id=2)
         wait_until(lambda: counts() and SystemClock().now() > due)
         assert counts() == (1, 1)
