@@ -9,7 +9,7 @@ from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing
 from functools import reduce
 from itertools import chain
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 type RuleFields = str | Field | Sequence[str | Field]
 _LOAD_IDS_MAX = 256  # of suspected duplicates in one request
+_TEXT_TYPES: Final = (FieldType.ANY, FieldType.STRING)
 
 
 class Unique:
@@ -67,11 +68,16 @@ def rule_of(documents: Documents[Any], given: RuleFields | Unique) -> UniqueRule
         return rule.with_readings(
             {path: FieldReading(other_paths=((".".join(path),),) if is_dotted[path] else ()) for path in fields}
         )
-    from pynori.api.unique_classes import describe_field  # slow to import
+    from pynori.api.unique_classes import changes_case, describe_field  # slow to import
 
     described = {path: describe_field(documents.root, _path_of(documents, field)) for path, field in fields.items()}
+    is_caseless = all(
+        field.is_interpreted and field.reading.type in _TEXT_TYPES and changes_case(documents.root, path)
+        for path, field in described.items()
+    )
     return replace(
         rule.with_readings({path: field.reading for path, field in described.items()}),
+        ignores_case=rule.ignores_case or is_caseless,  # The class would read two spellings as duplicates.
         time_paths=frozenset(path for path, field in described.items() if field.may_be_time),
         is_interpreted=any(field.is_interpreted for field in described.values()),
     )
@@ -157,7 +163,7 @@ def refuse_other_readings(documents: Documents[Any], rule: UniqueRule) -> None:
     if rule.ignores_case:
         return
     for path, reading in rule.readings_by_path.items():
-        if reading.type in (FieldType.ANY, FieldType.STRING) and changes_case(documents.root, path):
+        if reading.type in _TEXT_TYPES and changes_case(documents.root, path):
             raise UnfitRule(
                 f"'{'.'.join(path)}' cannot have a case-sensitive rule, because the class changes its case, and would "
                 "read duplicates if another client stored both spellings. Use pynori.Unique(..., ignore_case=True)."

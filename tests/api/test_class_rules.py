@@ -31,7 +31,7 @@ class Place:
 
 @attrs.define
 class Member:
-    name: str = attrs.field(converter=str.strip)
+    name: str = attrs.field(converter=str.lower)
     place: Place = Place("Ulm")
     cents: int = attrs.field(default=0, converter=lambda euros: euros * 100)
 
@@ -40,11 +40,11 @@ def test_updates_and_dicts_pass_the_converters(memory: pynori.Database) -> None:
     members = memory.collection(Member, unique=["name"])
     P, (key, _) = members.fields, members.put_many([Member("x"), Member("xy")])
     for write in (
-        lambda: members.update(key, name="xy "),
-        lambda: members.update(key, name=P.name + "y "),
-        lambda: members.where(P.name == "x").claim(name="xy "),
-        lambda: memory.transaction(lambda session: session.where(members, P.name == "x").update(name="xy ")),
-        lambda: members.put({"name": "xy "}),
+        lambda: members.update(key, name="XY"),
+        lambda: members.update(key, name=P.name + "Y"),
+        lambda: members.where(P.name == "x").claim(name="XY"),
+        lambda: memory.transaction(lambda session: session.where(members, P.name == "x").update(name="XY")),
+        lambda: members.put({"name": "XY"}),
     ):
         with pytest.raises(errors.DuplicateValue):
             write()
@@ -515,12 +515,12 @@ def test_the_check_of_a_default_does_not_advance_a_counter_of_the_class(memory):
 
 def test_a_default_that_a_validator_method_converts_is_not_missed(memory):
     class Tag(pydantic.BaseModel, validate_default=True):
-        name: str = " main "
+        name: str = "Main"
 
         @pydantic.field_validator("name")
         @classmethod
-        def strip(cls, name):
-            return name.strip()
+        def lower(cls, name):
+            return name.lower()
 
     key = memory.collection("Tags").put({})
     with pytest.raises(errors.InvalidArgument, match="computes another value"):

@@ -113,11 +113,13 @@ def test_a_factory_gives_a_rule_no_default(memory):
 
 def test_a_stored_value_that_a_validator_changes_is_refused_unless_the_rule_covers_that(memory):
     user = pydantic.create_model("User", name=(Annotated[str, pydantic.AfterValidator(str.lower)], ...))
-    key = memory.collection("Users").put({"name": "ADA"})
+    memory.collection("Users").put({"name": "ADA"})
     with pytest.raises(DuplicateValue):
         memory.collection(user, unique=[pynori.Unique("name", ignore_case=True)]).put(user(name="ada"))
+    tag = pydantic.create_model("Tag", name=(Annotated[str, pydantic.AfterValidator(str.strip)], ...))
+    key = memory.collection("Tags").put({"name": "ada "})
     with pytest.raises(InvalidArgument, match=f"computes another value than document '{key}'"):
-        memory.collection(user, unique=["name"])
+        memory.collection(tag, unique=["name"])
 
 
 def lower_name(user):
@@ -145,16 +147,39 @@ class Validated(pydantic.BaseModel):
         (msgspec.defstruct("User", [("name", str)], namespace={"__post_init__": lower_name}), "name"),
     ],
 )
-def test_a_class_that_changes_case_cannot_declare_a_rule_that_would_let_duplicates_in(memory, kind, path):
+def test_the_rule_of_a_class_that_changes_case_binds_other_clients_in_any_case(memory, kind, path):
+    memory.collection(kind, "Rows", unique=[path])
+    lower, upper = ({"name": name} if path == "name" else {"user": {"name": name}} for name in ("ada", "ADA"))
+    memory.collection("Rows").put(lower)
+    with pytest.raises(DuplicateValue):
+        memory.collection("Rows").put(upper)
+
+
+def test_a_rule_is_refused_if_the_class_changes_the_case_of_only_some_of_its_fields(memory):
+    kind = make_dataclass("User", [("name", str), ("team", str)], namespace={"__post_init__": lower_name})
     with pytest.raises(InvalidArgument, match="ignore_case=True"):
-        memory.collection(kind, "Rows", unique=[path])
+        memory.collection(kind, unique=[("name", "team")])
     assert memory.catalog() == {}
-    memory.collection(kind, "Others", unique=[pynori.Unique(path, ignore_case=True)])
+    memory.collection(kind, unique=[pynori.Unique("name", "team", ignore_case=True)])
 
 
 def test_a_validator_that_keeps_the_case_allows_a_case_sensitive_rule(memory):
     code = pydantic.create_model("Code", v=(Annotated[str, pydantic.AfterValidator(str.strip)], ...))
     assert len(memory.collection(code, unique=["v"]).put_many([code(v="a"), code(v="A")])) == 2
+
+
+@pytest.mark.parametrize("kind", [date, datetime])
+@pytest.mark.parametrize(
+    "spelling", [1767312000, 1767312000000, 1767312000.0, "1767312000", "2026-01-02t00:00:00z", "2026-01-02_00:00+0000"]
+)
+def test_every_spelling_that_pydantic_reads_as_the_same_time_is_a_duplicate(memory, kind, spelling):
+    row = pydantic.create_model("Row", v=(kind, ...))
+    rows = memory.collection(row, unique=["v"])
+    key = memory.collection("Rows").put({"v": spelling})
+    assert rows.where(rows.fields.v == rows[key].v).count() == 1
+    with pytest.raises(DuplicateValue):
+        rows.put(rows[key])
+    assert rows.upsert(rows[key], on="v") == key
 
 
 def test_one_time_of_day_in_two_zones_is_a_duplicate(memory):

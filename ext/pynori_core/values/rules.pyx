@@ -150,6 +150,27 @@ cdef bint microseconds_encode(Output* output, const BlittableValue* value, uint8
     return is_valid
 
 
+cdef int64_t typed_ticks(Output* work, const BlittableValue* value, bint* has_zone) noexcept nogil:
+    """Return the ticks of whatever a class reads as a date or a timestamp, or else a negative number."""
+    cdef double number = 0
+    has_zone[0] = True
+    if blittable_is_number(value):
+        return epoch_ticks(number) if blittable_double(value, &number) == OK else -1
+    if value.type != BLITTABLE_STRING:
+        return -1
+    if spells_number(text_of_string(value)):
+        return epoch_ticks(spelt_float(work, text_of_string(value)))
+    cdef int64_t ticks = iso_ticks(value, has_zone)
+    return ticks if ticks >= 0 else lax_ticks(text_of_string(value), has_zone)
+
+
+cdef int instant_encode(Output* output, int64_t ticks, bint has_zone, KeyForm form) noexcept nogil:
+    time_encode(output, ticks)
+    if form == FORM_SORT:                  # A naive datetime equals no aware one.
+        output_byte(output, has_zone)
+    return 0
+
+
 cdef int base64_encode(Output* output, Text text, const Column* column, KeyForm form) noexcept nogil:
     """Append the key that all spellings of the same bytes have."""
     cdef Output spelling
@@ -179,6 +200,10 @@ cdef int converted_encode(Output* output, BlittableValue value, const Column* co
         return 0
     if reading == READ_BASE64 and value.type == BLITTABLE_STRING:
         return base64_encode(output, text_of_string(&value), column, form)
+    if reading in (READ_DATE, READ_DATETIME):
+        ticks = typed_ticks(output, &value, &has_zone)
+        if ticks >= 0:
+            return instant_encode(output, ticks, has_zone and reading != READ_DATE, form)
     if number_convert(output, &value, reading, &rounded):
         if form != FORM_SORT:
             return rounded_encode(output, &value, rounded, reading, form)
@@ -190,13 +215,10 @@ cdef int converted_encode(Output* output, BlittableValue value, const Column* co
         return 0
     if reading == READ_UUID and uuid_convert(text_of_string(&value), uuid):
         return string_encode(output, Text(&uuid[0], sizeof(uuid)), column, form)
-    if reads_times(column) or reading in (READ_INSTANT, READ_FOLDED_INSTANT):
+    if reading in (READ_TIME, READ_INSTANT, READ_FOLDED_INSTANT):
         ticks = iso_ticks(&value, &has_zone)
-        if ticks >= 0 and (has_zone or reads_times(column)):
-            time_encode(output, ticks)
-            if form == FORM_SORT:          # A naive datetime equals no aware one.
-                output_byte(output, has_zone and reading != READ_DATE)
-            return 0
+        if ticks >= 0 and (has_zone or reading == READ_TIME):
+            return instant_encode(output, ticks, has_zone, form)
     return string_encode(output, text_of_string(&value), column, form)
 
 

@@ -1,21 +1,25 @@
-"""Reads the spellings that Python's libraries accept for a time of day, a duration and bytes, for `rules.pyx`.
+"""Reads the spellings that Python's libraries accept for times, durations and bytes, for `rules.pyx`.
 
 A parser may accept more than a library does, since no class can read such a value as a different one.
 """
 
 from libc.math cimport fabs, llround
 from libc.stdint cimport int64_t, uint8_t
-from libc.string cimport strchr
+from libc.string cimport memcpy, strchr
 
 from pynori_core.conditions cimport is_digit
-from pynori_core.documents cimport Text
+from pynori_core.documents cimport TIMESTAMP_TEXT_SIZE, Text, timestamp_parse
 
 cdef enum:
     MICROSECONDS_PER_SECOND = 1000000
     SECONDS_PER_DAY = 86400
+    TICKS_PER_MICROSECOND = 10
+    DATE_TEXT_SIZE = 10
     WHOLE_DIGITS_MAX = 18              # A longer number may not fit 64 bits.
 
 cdef double DURATION_SECONDS_MAX = 9e12  # The microseconds of a longer duration do not fit 64 bits.
+cdef double EPOCH_SECONDS_MAX = 2e10     # pydantic takes a larger number for milliseconds.
+cdef int64_t UNIX_EPOCH_TICKS = 621355968000000000
 cdef const char* BASE64_DIGITS = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
 
@@ -185,3 +189,28 @@ cdef size_t base64_normalize(uint8_t* text, size_t size) noexcept nogil:
         if last_digit != NULL:
             text[size - 1] = BASE64_DIGITS[(last_digit - BASE64_DIGITS) >> unused_bit_count << unused_bit_count]
     return size
+
+
+# ---- timestamps that are not in the usual form of ISO 8601. A negative result means that the value is not one.
+
+cdef int64_t epoch_ticks(double number) noexcept nogil:
+    cdef double seconds = number if fabs(number) <= EPOCH_SECONDS_MAX else number / 1000
+    cdef int64_t microseconds = 0
+    if not fabs(seconds) <= UNIX_EPOCH_TICKS / MICROSECONDS_PER_SECOND or not seconds_convert(seconds, &microseconds):
+        return -1
+    return UNIX_EPOCH_TICKS + microseconds * TICKS_PER_MICROSECOND
+
+
+cdef int64_t lax_ticks(Text text, bint* has_zone) noexcept nogil:
+    """Read a date, any one character, and a time of day."""
+    cdef uint8_t midnight[TIMESTAMP_TEXT_SIZE]
+    cdef int64_t microseconds = 0
+    if text.size <= DATE_TEXT_SIZE + 1:
+        return -1
+    memcpy(midnight, b"0000-00-00T00:00:00.0000000Z", TIMESTAMP_TEXT_SIZE)
+    memcpy(midnight, text.data, DATE_TEXT_SIZE)
+    cdef int64_t ticks = timestamp_parse(midnight, TIMESTAMP_TEXT_SIZE)
+    cdef Text time_of_day = Text(text.data + DATE_TEXT_SIZE + 1, text.size - DATE_TEXT_SIZE - 1)
+    if ticks < 0 or not time_of_day_convert(time_of_day, &microseconds, has_zone):
+        return -1
+    return ticks + microseconds * TICKS_PER_MICROSECOND
