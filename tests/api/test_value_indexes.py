@@ -221,6 +221,52 @@ def test_writes_between_the_steps_of_a_build_are_in_the_index(tmp_path, monkeypa
     assert check(tmp_path) == []
 
 
+SORTED_VALUES = {
+    "random": lambda dice: f"user{dice.getrandbits(40)}",
+    "few": lambda dice: dice.choice(("", "a", "b")),
+    "prefixes of each other": lambda dice: "a" * dice.randrange(700),
+    "zeros at the end": lambda dice: "a" + "\0" * dice.randrange(40),
+    "a long beginning and an outlier": lambda dice: "b" if dice.random() < 0.01 else "a" * 900 + str(dice.random()),
+}
+
+
+@pytest.mark.parametrize("kind", SORTED_VALUES)
+def test_many_keys_are_sorted_as_in_python_by_a_scan_and_by_a_build(tmp_path, kind):
+    dice = random.Random(kind)
+    values = [SORTED_VALUES[kind](dice) for _ in range(9_000)]
+    expected = sorted(range(len(values)), key=values.__getitem__)
+    with pynori.open(tmp_path) as db:
+        rows = db.collection("Rows")
+        rows.put_many({"value": value, "number": number} for number, value in enumerate(values))
+        for _ in range(RUNS_UNTIL_INDEXED + 1):
+            page = rows.where().order_by(rows.fields.value).limit(3_000)
+            assert [row["number"] for row in page] == expected[:3_000]
+        assert built_count(db) == 1
+    assert check(tmp_path) == []
+
+
+@pytest.mark.parametrize("gap", [0, 20_000], ids=["dense", "sparse"])
+def test_a_build_leaves_out_replaced_rows_however_far_apart_they_are(tmp_path, monkeypatch, gap):
+    with pynori.open(tmp_path) as db:
+        rows = db.collection("Rows")
+        db.collection("Others").put_many({} for _ in range(700))
+        ids = rows.put_many([{"n": 7}] * 2)
+        db.collection("Others").put_many({} for _ in range(gap))
+        ids += rows.put_many([{"n": 7}] * 2)
+        sevens = rows.where(rows.fields.n == 7)
+        database = db.backend.parts().database
+        database.execute(define_batch(b"rows", wanted_columns(db, sevens, monkeypatch)))
+        run = Run(b"rows", database.value_indexes.stored()[0].number)
+        with closing(database.snapshot()) as snapshot:
+            assert not run.extend(snapshot)
+        rows.update(ids[0], n=8)
+        rows.delete(ids[3])
+        database.execute(run.next_batch())
+        assert built_count(db) == 1
+        assert sevens.count() == 2
+    assert check(tmp_path) == []
+
+
 def test_finds_stay_right_while_threads_write_and_build(tmp_path, many_indexes):
     """Each write moves a unit between two documents, so every snapshot has the same number of matches."""
     with pynori.open(tmp_path, scan_first=False) as db:

@@ -81,6 +81,9 @@ cdef int table_index_delete(Table* table, int index, const void* key, size_t key
 cdef int set_add(Table* table, uint64_t set_id, uint64_t row_id) noexcept nogil
 cdef int set_remove(Table* table, uint64_t set_id, uint64_t row_id) noexcept nogil                # E_NOT_FOUND
 cdef bint set_contains(Table* table, uint64_t set_id, uint64_t row_id) noexcept nogil
+# Copy the members of a set in `group_count` groups, from `first_group` on, to one bitmap of 64 rows a word.
+cdef int set_copy(Table* table, uint64_t set_id, uint64_t first_group, uint64_t group_count,
+                  uint64_t* members) noexcept nogil
 # Row id of the first member >= (next) or last member <= (previous) row_id; E_NOT_FOUND at the end.
 cdef int set_next(Table* table, uint64_t set_id, uint64_t row_id, uint64_t* found) noexcept nogil
 cdef int set_previous(Table* table, uint64_t set_id, uint64_t row_id, uint64_t* found) noexcept nogil

@@ -354,6 +354,17 @@ cdef int walk_next(GroupWalk* walk) noexcept nogil:
     return walk_load(walk, cursor_next(&walk.cursor))
 
 
+cdef int set_copy(Table* table, uint64_t set_id, uint64_t first_group, uint64_t group_count,
+                  uint64_t* members) noexcept nogil:
+    cdef GroupWalk walk
+    cdef int code = walk_start(&walk, table, set_id, first_group, False)
+    memset(members, 0, group_count * BITMAP_SIZE)
+    while code == OK and walk.group - first_group < group_count:
+        memcpy(members + (walk.group - first_group) * BITMAP_WORDS, walk.members, BITMAP_SIZE)
+        code = walk_next(&walk)
+    return OK if code == E_NOT_FOUND else code
+
+
 cdef void members_bound(uint64_t* members, uint64_t row_id, bint backwards) noexcept nogil:
     """Drop the members before row_id (backwards: after it) from its own group's."""
     cdef int here = <int>((row_id & GROUP_MASK) >> 6)

@@ -15,11 +15,12 @@ from pynori_core.documents cimport (
     collection_find, identifier_key, item_decode, snapshot_exception, snapshot_view, tables_set,
 )
 from pynori_core.encoding cimport BlittableValue, blittable_count, document_view
-from pynori_core.trees cimport RowScan, Tree, scan_next, scan_start
+from pynori_core.trees cimport RowScan, Tree, prefetch, scan_next, scan_start
 
 cdef enum:
     RUN_STEP_ROWS = 4096               # between two chances to cancel a build
-    RUN_SIZE_BYTES_MAX = 33554432      # of its keys
+    RUN_SIZE_BYTES_MAX = 67108864      # of its keys. A further run has to split most of the pages that this one fills.
+    RUN_LARGE_SIZE_BYTES = 2097152     # of its keys, from which on it is kept in huge pages
     FILL_ENTRIES_MAX = 8192            # of one batch, which takes the writer a few milliseconds
     FILL_SIZE_BYTES_MAX = 1048576
 
@@ -114,6 +115,7 @@ cdef class Run:
     cdef uint32_t number
     cdef Output record                 # whose position is that of the last document in the run
     cdef KeyList entries
+    cdef bint is_large
     cdef bint is_sorted
     cdef bint is_last
     cdef size_t sent_count
@@ -154,6 +156,9 @@ cdef class Run:
             code = values_open(&view.txn, &tree) or record_read(&tree, key, self.number, 0, &self.record)
         if code != OK:
             return code
+        if not self.is_large and self.entries.keys.size >= RUN_LARGE_SIZE_BYTES:
+            self.is_large = True
+            key_list_expect(&self.entries, RUN_SIZE_BYTES_MAX + RUN_LARGE_SIZE_BYTES)  # The last row exceeds the bound.
         code = collection_find(&view.tables, key.data, key.size, &collection) or run_extend(
             &self.entries, &view.tables, collection, <IndexRecord*>self.record.data, RUN_STEP_ROWS)
         self.is_last = code == E_NOT_FOUND
@@ -165,21 +170,13 @@ cdef class Run:
 
     def next_batch(self):
         cdef IndexOrder order = IndexOrder(ACTION_FILL, INDEX_BUILDING, 0, self.number, 0)
-        cdef size_t end = min(self.sent_count + FILL_ENTRIES_MAX, key_list_count(&self.entries))
-        cdef const Keyed* keyed
         cdef Output payload
-        cdef Entry entry
         if self.is_sent or not self.is_sorted:
             return None
         output_init(&payload, 0)
         try:
-            while self.sent_count < end and payload.size < FILL_SIZE_BYTES_MAX:
-                keyed = key_list_at(&self.entries, self.sent_count)
-                entry = Entry(<uint16_t>keyed.key_size, EntryValue(keyed.id_size, <uint8_t>keyed.flags))
-                output_append(&payload, &keyed.etag, sizeof(uint64_t))
-                output_append(&payload, &entry, sizeof(Entry))
-                output_append(&payload, keyed.key, keyed.key_size)
-                self.sent_count += 1
+            with nogil:
+                self.append_next_entries(&payload)
             if payload.failure != OK:
                 self.is_sent = True
                 raise MemoryError()
@@ -190,3 +187,18 @@ cdef class Run:
             return batch_of(order, self.collection_key, payload.data[:payload.size] if payload.size else b"")
         finally:
             output_release(&payload)
+
+    cdef void append_next_entries(self, Output* payload) noexcept nogil:
+        cdef size_t end = min(self.sent_count + FILL_ENTRIES_MAX, key_list_count(&self.entries))
+        cdef const Keyed* keyed
+        cdef Entry entry
+        while self.sent_count < end and payload.size < FILL_SIZE_BYTES_MAX:
+            keyed = key_list_at(&self.entries, min(self.sent_count + PREFETCH_DISTANCE, end - 1))
+            prefetch(keyed.key)
+            prefetch(keyed.key + keyed.key_size - 1)
+            keyed = key_list_at(&self.entries, self.sent_count)
+            entry = Entry(<uint16_t>keyed.key_size, EntryValue(keyed.id_size, <uint8_t>keyed.flags))
+            output_append(payload, &keyed.etag, sizeof(uint64_t))
+            output_append(payload, &entry, sizeof(Entry))
+            output_append(payload, keyed.key, keyed.key_size)
+            self.sent_count += 1
