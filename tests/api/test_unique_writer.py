@@ -5,6 +5,7 @@ import json
 import random
 import subprocess
 import sys
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
@@ -16,7 +17,7 @@ import pynori
 from pynori.api.collection import collection_of
 from pynori.client.http import HttpClient, RequestFailed
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.unique_rules import FieldReading, FieldType, UniqueRule, value_under
+from pynori.documents.unique_rules import FieldReading, FieldType, UniqueRule, encode_rules, value_under
 from pynori.embed.configuration import read_configuration, save_configuration
 from pynori.embed.store import open_store
 from pynori.errors import DuplicateValue, InvalidArgument
@@ -335,3 +336,18 @@ def test_duplicates_are_listed_without_a_scan_unless_they_are_many(db, monkeypat
     monkeypatch.setattr("pynori.documents.unique_reports._SUSPECTS_MAX", 299)
     assert db.backend.suspected_duplicates("Unique/Rows/n") is None
     assert rows.duplicates() == [("Unique/Rows/n", ids[:300])]
+
+
+def test_the_writer_does_not_keep_every_set_of_rules_that_it_was_given(memory):
+    database = memory.backend.parts().database
+    rules = [UniqueRule(f"Rows{number}", (("email",),)) for number in range(400)]
+    database.enforce_unique(rules)
+    tracemalloc.start()
+    try:
+        for count in range(300, 400):
+            database.enforce_unique(rules[:count])
+            memory.put("notes/1", {"count": count})
+        kept_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept_bytes < 20 * len(encode_rules(rules))

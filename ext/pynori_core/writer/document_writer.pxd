@@ -36,6 +36,8 @@ cdef class DocumentWriter:
     cdef object validated              # None, or the CollectionFilter that says which batches it gets
     cdef object gate                   # None, or the Gate into which the merger points
     cdef dict filter_keys              # all bytes that the Writer was given a pointer to, since it may still read them
+    cdef list given_rules              # the same for unique rules, in order, but only from those that it took last on
+    cdef object rules_lock             # for `given_rules`
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none
     cdef Merger* enter(self) except NULL
     cdef UserTxn* hand_over(self, Merger* merger, Batch batch, bint skips_validation) except NULL

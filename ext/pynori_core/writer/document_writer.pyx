@@ -12,6 +12,7 @@ from libc.stdint cimport int64_t, uint32_t, uint64_t
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.string cimport memset
 
+import threading
 from weakref import WeakKeyDictionary, ref
 
 from pynori_core.base import DiskFull
@@ -232,6 +233,22 @@ cdef object refusal(int code):
     return error_exception(&error)
 
 
+cdef int rules_give(Writer* writer, list given_rules, bytes rules) except -1:
+    """Point the writer to some unique rules, and remove from `given_rules` those that it can no longer read."""
+    cdef void* taken = atomic_load_pointer(&writer.unique.taken)
+    cdef bytes earlier
+    if given_rules and given_rules[len(given_rules) - 1] == rules:
+        return 0
+    given_rules.append(rules)
+    while not compare_swap_pointer(&writer.unique.given, atomic_load_pointer(&writer.unique.given), <char*>rules):
+        pass
+    for position, earlier in enumerate(given_rules):
+        if <char*>earlier == <char*>taken:
+            del given_rules[:position]
+            break
+    return 0
+
+
 @cython.final
 @cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentWriter:
@@ -241,6 +258,8 @@ cdef class DocumentWriter:
         store_enter_or_raise(store)
         self.store = store
         self.filter_keys = {}
+        self.given_rules = []
+        self.rules_lock = threading.Lock()
         self.merger = merger_create(store.env, &store.tables)
         if self.merger == NULL:
             store_leave(store)
@@ -489,12 +508,12 @@ cdef class DocumentWriter:
         """
         cdef bytes rules = blittable_bytes(rules_json) if rules_json else b""
         cdef bytes given = len(rules).to_bytes(4, "little") + rules
-        given = self.filter_keys.setdefault(given, given)
         cdef Merger* merger = self.enter()
-        while not compare_swap_pointer(&merger.writer.unique.given, atomic_load_pointer(&merger.writer.unique.given),
-                                       <char*>given):
-            pass
-        atomic_add32(&self.inside, <uint32_t>-1)
+        try:
+            with self.rules_lock:
+                rules_give(merger.writer, self.given_rules, given)
+        finally:
+            atomic_add32(&self.inside, <uint32_t>-1)
 
     def compress_by(self, bytes rule not None):
         """Compress later rows by this rule (pynori/documents/TABLES.md), or not at all if it is empty.

@@ -46,7 +46,7 @@ cdef struct WriterCollection:
 
 cdef struct UniqueState:
     void* given                        # the size (u32) and the bytes of the host's rules; atomic. NULL: the stored ones
-    void* taken                        # the value of `given` from which `rules` comes
+    void* taken                        # the value of `given` from which `rules` comes; atomic. Older ones may be gone
     bint is_adopted                    # all documents have their entries, but for the rules that are set aside
     uint64_t step_rule_id              # the rule that the last step of the adoption was about
     Output aside_ids                   # u64: the rules whose steps have failed

@@ -11,7 +11,9 @@ every new value, while all other writes go on.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, atomic_load_pointer, load32, output_append, output_clear
+from pynori_core.base cimport (
+    E_NOT_FOUND, OK, ErrorDetail, atomic_load_pointer, atomic_store_pointer, load32, output_append, output_clear,
+)
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, Text, collection_find, monotonic_ns
 from pynori_core.encoding cimport (
     BlittableValue, blittable_count, blittable_get, blittable_property, blittable_validate,
@@ -46,7 +48,7 @@ cdef int unique_adopt_step(Writer* writer, uint32_t* change_count) noexcept nogi
     if writer.unique.wants_retry or given != writer.unique.taken:
         output_clear(&writer.unique.aside_ids)
     writer.unique.wants_retry = False
-    writer.unique.taken = given
+    atomic_store_pointer(&writer.unique.taken, given)
     writer.unique.step_rule_id = UPKEEP_ID
     cdef int code = rules_take(writer, <const uint8_t*>given, change_count)
     if code == OK and not is_set_aside(writer, UPKEEP_ID):
