@@ -3,18 +3,47 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
-from pynori.documents.catalog import FIELD, Catalog, read_change
+from msgspec.structs import replace
+
+from pynori.documents.catalog import FIELD, Catalog, CatalogChange, CatalogEntry, read_change
 from pynori.documents.database import Database
 from pynori.documents.value_indexes import columns_of
 from pynori.parts.part import Part, Record
 from pynori.upgrade.parts import with_rules_of_indexes
 
+_UNKNOWN: Final = object()
 
-def catalog_of(record: Mapping[str, Any]) -> Catalog:
-    """Return the catalog of a record. Raises InvalidArgument."""
-    return Catalog.of(with_rules_of_indexes(record, record.get("Indexes") or {}).get(FIELD))
+
+class CatalogReader:
+    """Reads the successive catalogs of one database, and converts only the entries that have been replaced.
+
+    The others stay the same objects, which makes it cheap to compare them and to look them up in caches.
+    """
+
+    def __init__(self) -> None:
+        self._stored_entries: Mapping[str, Any] = {}
+        self._entries: Mapping[str, CatalogEntry] = {}
+
+    def read(self, stored: Any) -> Catalog:
+        """Return the catalog in the field of a record, which nobody may change afterwards. Raises InvalidArgument."""
+        stored_entries = stored.get("Collections") if isinstance(stored, dict) else None
+        if not isinstance(stored_entries, dict):
+            return Catalog.of(stored)
+        known = self._stored_entries
+        new_entries = {key: entry for key, entry in stored_entries.items() if entry is not known.get(key, _UNKNOWN)}
+        catalog = Catalog.of({**stored, "Collections": new_entries})
+        entries = {**self._entries, **catalog.collections}
+        self._entries = {key: entries[key] for key in stored_entries}
+        self._stored_entries = stored_entries
+        return replace(catalog, collections=self._entries)
+
+
+def catalog_of(record: Mapping[str, Any], reader: CatalogReader | None = None) -> Catalog:
+    """Return the catalog of a record. Pass a `reader` for each of many records in turn. Raises InvalidArgument."""
+    stored = with_rules_of_indexes(record, record.get("Indexes") or {}).get(FIELD)
+    return Catalog.of(stored) if reader is None else reader.read(stored)
 
 
 def checked_catalog(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -28,11 +57,15 @@ def checked_catalog(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def changed_catalog(stored: Any, given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the stored form of a catalog after the `CatalogChange` in `given`. Raises InvalidArgument."""
-    change = read_change(given)
-    catalog = Catalog.of(stored).after(change)
+    return catalog_after(Catalog.of(stored), read_change(given)).to_json()
+
+
+def catalog_after(catalog: Catalog, change: CatalogChange) -> Catalog:
+    """Return the catalog that a change leads to. Raises InvalidArgument, also for an index that cannot be built."""
+    changed = catalog.after(change)
     for index in change.indexes:
         columns_of(index)
-    return catalog.to_json()
+    return changed
 
 
 class DatabaseCatalog(Part):
@@ -41,10 +74,11 @@ class DatabaseCatalog(Part):
     def __init__(self, database: Database) -> None:
         self._database = database
         self.current = Catalog()
+        self._reader = CatalogReader()
         self._sources: tuple[Any, Any] = (None, None)  # the fields of the record from which `current` was read
 
     def follow(self, record: Record) -> None:
         if (sources := (record.get(FIELD), record.get("Indexes"))) != self._sources:
-            self.current = catalog_of(record)
+            self.current = catalog_of(record, self._reader)
             self._sources = sources
             self._database.value_indexes.declare(self.current.indexes)

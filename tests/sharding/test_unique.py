@@ -30,7 +30,7 @@ def rules():
     """The rules of every record, which a test can change at one instant on all nodes."""
     declared = [RULE]
     with mock.patch(
-        "pynori.server.parts.unique_rules.catalog_of", lambda _: Catalog().with_all(declared, are_checked=True)
+        "pynori.server.parts.unique_rules.catalog_of", lambda *_: Catalog().with_all(declared, are_checked=True)
     ):
         yield declared
 

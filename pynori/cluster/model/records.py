@@ -77,6 +77,8 @@ RESTORED_AT = "RestoredAtIndex"
 OWN_ID_TAGS = "HasOwnIdTags"  # True after a restore. Generated ids then do not end with the tags of the nodes.
 # A stored record may have `Encrypted` and plain files. So only a record with this field has encrypted ones.
 ENCRYPTED_FILES = "HasEncryptedFiles"
+# This field may have thousands of entries. Copies of a record share it, so it is only ever replaced as a whole.
+CATALOG = "Catalog"
 _LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Names that some file systems give to devices; a folder of that name could not be moved there.
 _DEVICE_NAMES = {"con", "prn", "aux", "nul"} | {f"{kind}{n}" for kind in ("com", "lpt") for n in range(1, 10)}
@@ -153,7 +155,7 @@ def find_name(table: Mapping[str, Any], name: str) -> str | None:
 
 
 def complete(record: Mapping[str, Any]) -> Record:
-    """A copy with every field of the protocol: nulls and what is missing take their defaults."""
+    """A copy with every field of the protocol: nulls and what is missing take their defaults. It shares CATALOG."""
     completed: Record = {"DatabaseName": record.get("DatabaseName")}
     for name, default in DEFAULTS.items():
         value = record.get(name)
@@ -163,7 +165,7 @@ def complete(record: Mapping[str, Any]) -> Record:
         completed[name] = copy.deepcopy(record.get(name))
     for name, value in record.items():
         if name not in completed:
-            completed[name] = copy.deepcopy(value)
+            completed[name] = value if name == CATALOG else copy.deepcopy(value)
     return completed
 
 

@@ -22,7 +22,7 @@ from pynori.documents.database import Database
 from pynori.documents.unique_reports import first_duplicate, is_built, list_suspects, probe_of
 from pynori.documents.unique_rules import Suspension, UniqueRule
 from pynori.errors import InvalidArgument, PynoriError, Unavailable, with_our_errors
-from pynori.parts.catalog import catalog_of
+from pynori.parts.catalog import CatalogReader, catalog_of
 from pynori.parts.part import Part, Record
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem, Severity
@@ -80,6 +80,7 @@ class DatabaseUniqueRules(Part):
     def __init__(self, database: Database, record: Record, state: ClusterState) -> None:
         self._database = database
         self._state = state
+        self._reader = CatalogReader()
         self._enforced: list[UniqueRule] | None = None
         self._suspension: Suspension | None = None
         self._is_shard = False
@@ -89,7 +90,7 @@ class DatabaseUniqueRules(Part):
         self.follow(record)  # before any write, since the files may have the rules of another time
 
     def follow(self, record: Record) -> None:
-        self.rules = catalog_of(record).rules
+        self.rules = catalog_of(record, self._reader).rules
         stays_strong = is_strong(record) and conversion_of(record).stage is not Stage.ENDING
         self._is_replicated = len(instances(record)) > 1 and not stays_strong
         enforced = self.rules
@@ -132,7 +133,7 @@ class DatabaseUniqueRules(Part):
     async def suspected_duplicates(self, rule_name: str) -> list[str] | None:
         """Return ids among which are all duplicates under a rule, or None if only a scan can tell."""
         rules = self._enforced or []
-        rule = next((rule for rule in rules if rule.name == rule_name), None)
+        rule = next((rule for rule in rules if rule.for_writer()["Name"] == rule_name), None)  # That name is cached.
         if rule is None or not await self._probe(rule, self._unbuilt):
             return None
         with closing(self._database.snapshot()) as snapshot:

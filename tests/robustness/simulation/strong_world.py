@@ -187,7 +187,7 @@ class StrongWorld(World):
             mock.patch("pynori.server.keyvalue.files.LsmDisk", simulated_node._Disks),
             mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
             mock.patch("pynori.server.strong.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
-            mock.patch("pynori.server.parts.unique_rules.catalog_of", lambda record: catalog),
+            mock.patch("pynori.server.parts.unique_rules.catalog_of", lambda *_: catalog),
             mock.patch.object(StrongInstance, "request_copy", self._noting_forks()),
             mock.patch.object(forwarding, "find_target", find_target),
             mock.patch.object(strong, "GROUPS_MAX", self.groups_max),
