@@ -1,7 +1,7 @@
 """Writes cluster_state/PROTOCOL.json: python -m tests.compat.make_cluster_state. Done once for each protocol number.
 
 It has a Raft log in which a name is held and released, and one that records runs, with the changes of each entry. It
-also has some stored values.
+also has some stored values. catalog-PROTOCOL.json has a log that changes a catalog.
 """
 
 import json
@@ -79,6 +79,24 @@ def _entries_of_held_names() -> list[tuple[int, bytes]]:
     ]
 
 
+def _entries_of_catalog() -> list[tuple[int, bytes]]:
+    entries = [*_founding(), _creation(["A"])]
+    created = len(entries) + 1  # The log begins at index 2.
+    users = {"Rules": [{"Collection": "Users", "Paths": [["email"]]}], "Unchecked": ["Unique/Users/email"]}
+    orders = {"Indexes": [{"Collection": "Orders", "Columns": [{"Path": ["total"]}]}]}
+
+    def put(key: str, entry: dict[str, Any] | None, expected_index: int) -> tuple[int, bytes]:
+        return _command("catalog.put", 1, name="db", format=1, key=key, entry=entry, expected_index=expected_index)
+
+    return [
+        *entries,
+        put("users", users, created),
+        put("orders", orders, created + 1),
+        put("users", None, created + 1),
+        put("users", None, created + 2),
+    ]
+
+
 def _log_of(entries: list[tuple[int, bytes]]) -> list[dict[str, Any]]:
     steps = zip(entries, apply_log(entries), strict=True)
     return [{"kind": int(kind), "data": data.hex(), **effects} for (kind, data), effects in steps]
@@ -88,3 +106,4 @@ if __name__ == "__main__":
     golden = {**VALUES, "log": _log_of(_entries_of_held_names()), "runs": _log_of(_entries_of_runs())}
     HERE.mkdir(exist_ok=True)
     (HERE / f"{PROTOCOL}.json").write_text(json.dumps(golden, indent=1) + "\n")
+    (HERE / f"catalog-{PROTOCOL}.json").write_text(json.dumps(_log_of(_entries_of_catalog()), indent=1) + "\n")

@@ -1,4 +1,4 @@
-"""Held names, runs, the mark of a removed node and the id of a re-formed cluster mean what they meant when written."""
+"""Held names, runs, changes of a catalog, and the marks of removals and re-formations keep their stored meaning."""
 
 import json
 from contextlib import closing
@@ -9,6 +9,7 @@ from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.recovery.runs import RunNotes, read_run_notes
+from pynori.documents.catalog import Catalog
 from pynori.errors import Unavailable
 from tests.cluster.cluster_of_nodes import run
 from tests.compat.make_cluster_state import HERE
@@ -26,6 +27,14 @@ def replay(log):
 def test_a_run_replaces_only_the_stamp_that_it_has_seen():
     stamps = [step["changes"].get("cluster runs") for step in replay(GOLDEN["runs"])[-5:]]
     assert stamps == [{"67": 30}, {"65": 10, "67": 30}, None, None, {"65": 12}]
+
+
+def test_a_change_of_the_catalog_replaces_one_entry_of_the_record_that_it_has_seen():
+    *_, first, second, outdated, removal = replay(json.loads((HERE / "catalog-1.json").read_text()))
+    catalogs = [Catalog.of(step["changes"]["records db"]["Catalog"]) for step in (first, second, removal)]
+    assert [list(catalog.collections) for catalog in catalogs] == [["users"], ["orders", "users"], ["orders"]]
+    assert [rule.name for rule in catalogs[1].rules] == ["Unique/Users/email"]
+    assert outdated == {"changes": {}, "errors": ["RaftConcurrency"]}
 
 
 def test_the_notes_of_a_run_count_only_for_their_node(tmp_path):

@@ -127,12 +127,7 @@ def update(view: View, fields: Fields, index: int) -> None:
 
     fields: name; record; expected_index, the record's Etag when it was read.
     """
-    current = view.record(fields["name"])
-    if current["Etag"] != fields["expected_index"]:
-        raise RaftConcurrency(
-            f"the record of database '{fields['name']}' has index {current['Etag']}, "
-            f"but the change was made from index {fields['expected_index']}"
-        )
+    current = read_unchanged_record(view, fields)
     record = dict(fields["record"])
     record["DatabaseName"] = current["DatabaseName"]
     changed = Topology.of_record(record)
@@ -142,6 +137,17 @@ def update(view: View, fields: Fields, index: int) -> None:
         record["Client"] = {**record["Client"], "Etag": index}
     view.put_record(record, index)
     add_awaited(view, record["DatabaseName"], index)
+
+
+def read_unchanged_record(view: View, fields: Fields) -> Record:
+    """Return the record of the database `name`, or raise RaftConcurrency unless its Etag is `expected_index`."""
+    current = view.record(fields["name"])
+    if current["Etag"] != fields["expected_index"]:
+        raise RaftConcurrency(
+            f"the record of database '{fields['name']}' has index {current['Etag']}, "
+            f"but the change was made from index {fields['expected_index']}"
+        )
+    return current
 
 
 def change_topology(view: View, fields: Fields, index: int) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 from pynori.cluster.commands import (
     backups,
+    catalog,
     cdc_slots,
     certificates,
     compare_exchange,
@@ -96,6 +97,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
     for command in (
         Command("backup.delete_server_wide", 1, backups.delete_server_wide),
         Command("backup.put_server_wide", 1, backups.put_server_wide),
+        Command("catalog.put", 1, catalog.put_entry),
         Command("cdc_slot.put", 1, cdc_slots.put),
         Command("certificate.put", 1, certificates.put),
         Command("certificate.renewed", 1, certificates.renewed),

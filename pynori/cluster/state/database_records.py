@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -162,21 +162,45 @@ class DatabaseRecords:
 
         After a concurrent update, `change` is called again on a newer copy. If it raises, nothing is changed.
         """
+
+        async def make_fields(stored: Record) -> dict[str, Any]:
+            record = records.complete(stored)
+            earlier_mode = strong.setting_of(record)
+            change(record)
+            if earlier_mode and not strong.setting_of(record):  # Clients drop or replace settings unawares.
+                record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
+            if is_shard(record) and earlier_mode != strong.EVENTUAL:
+                strong.refuse_eventual_shards(record)
+            if earlier_mode == strong.EVENTUAL != strong.setting_of(record) and len(records.instances(record)) == 1:
+                await HeldNames(self._replica).wait_for_conversion(name)  # No conversion follows that would wait.
+            return {"record": record}
+
+        return await self._propose_change("database.update", name, make_fields)
+
+    async def put_catalog_entry(
+        self, name: str, catalog_format: int, key: str, make_entry: Callable[[Record], dict[str, Any] | None]
+    ) -> int:
+        """Store what `make_entry` returns under a key of a database's catalog, and return the raft index.
+
+        It gets the stored record, which it must not change, and returns None to remove the entry. After a concurrent
+        update, it is called again. If it raises, nothing is changed.
+        """
+
+        async def make_fields(stored: Record) -> dict[str, Any]:
+            return {"format": catalog_format, "key": key, "entry": make_entry(stored)}
+
+        return await self._propose_change("catalog.put", name, make_fields)
+
+    async def _propose_change(
+        self, command: str, name: str, make_fields: Callable[[Record], Awaitable[dict[str, Any]]]
+    ) -> int:
+        """Propose a command that is valid only for the record from which its fields were made, until it is applied."""
         async with self._turns.setdefault(to_lower(name), asyncio.Lock()):
             for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
-                record = records.complete(self._replica.record(name))
-                expected_index = record["Etag"]
-                earlier_mode = strong.setting_of(record)
-                change(record)
-                if earlier_mode and not strong.setting_of(record):  # Clients drop or replace settings unawares.
-                    record["Settings"] = strong.with_setting(record["Settings"], earlier_mode)
-                if is_shard(record) and earlier_mode != strong.EVENTUAL:
-                    strong.refuse_eventual_shards(record)
-                if earlier_mode == strong.EVENTUAL != strong.setting_of(record) and len(records.instances(record)) == 1:
-                    await HeldNames(self._replica).wait_for_conversion(name)  # No conversion follows that would wait.
-                fields = {"name": name, "record": record, "expected_index": expected_index}
+                stored = self._replica.record(name)
+                fields = {"name": name, **await make_fields(stored), "expected_index": stored["Etag"]}
                 try:
-                    index, _ = await self._replica.driver.propose("database.update", fields)
+                    index, _ = await self._replica.driver.propose(command, fields)
                 except RaftConcurrency:
                     if not tries_left:
                         raise

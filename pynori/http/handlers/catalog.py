@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from pynori.documents.catalog import read_change
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.parts.catalog import changed_catalog
-from pynori.server.parts.catalog import change_catalog
+from pynori.server.parts.catalog import apply_change
 
 
 def get(request: Request) -> Response:
@@ -20,8 +17,8 @@ def get(request: Request) -> Response:
 async def change(request: Request) -> Response:
     """Add declarations to the entry of one `Collection`, or remove some."""
     opened = request.open_database()
-    changed = partial(changed_catalog, given=request.json_object())
-    index = await request.server.state.records.update(request.database_name, partial(change_catalog, changed))
+    await opened.rules_file.finish()  # A repeated change must fail too while the copy is outdated.
+    index = await apply_change(request.server.state.records, request.database_name, read_change(request.json_object()))
     await opened.rules_file.finish()
     return json_response({"RaftCommandIndex": index})
 
