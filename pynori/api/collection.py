@@ -101,7 +101,10 @@ class Collection[T]:
         return collection_of, (self._database, kind, name, (), (), self.model.declared_base, self.model.subclasses)
 
     def id_of(self, key: Key) -> str:
-        """Return the id for a key, such as `"products/tea"` for `"tea"`. An id of this collection stays as it is."""
+        """Return the id for a key, such as `"products/tea"` for `"tea"`. An id with that prefix stays as it is.
+
+        It reads nothing. A stored document may have an id without the prefix, as after a `rename`; use its `id`.
+        """
         return self.documents.id_of(key)
 
     def key_of(self, id: str) -> str:
@@ -310,10 +313,10 @@ class Collection[T]:
         if key is None:
             return self._put(value, members, documents.prefix, expected, None)
         id = documents.id_of(key)
-        if id is key or not (bare_id := keys.bare_id_of(documents.prefix, key)):
+        if id is key or not (other_id := keys.other_id_of(documents.prefix, key)):
             return self._put(value, members, id, expected, None)
-        # The bare id is nearly always free, and the writer checks that without a read before it.
-        checks = {bare_id: ""}
+        # The other id is nearly always free, and the writer checks that without a read before it.
+        checks = {other_id: ""}
         if len(id) > _SAFE_ID_LENGTH and not is_possible_id(id):  # The key may still be short enough for a bare id.
             [id], checks = documents.places_of([key], reads_all=True)
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):

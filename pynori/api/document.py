@@ -19,6 +19,7 @@ import msgspec
 from pynori.api.names import folded
 from pynori.api.spellings import has_inexact_floats, source_of, with_stored_numbers
 from pynori.api.values import to_json
+from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.errors import InvalidArgument, InvalidJson
 from pynori.runtime.time.clock import SystemClock, wire_time
 
@@ -239,6 +240,14 @@ def _origin_of(document: Document) -> dict[str, Any]:
         return getattr(document, "_origin", {})
     owner = {"@id": stored.get("@id", document.id), "@collection": stored.get("@collection", document.collection)}
     return expiry_in(stored) | owner
+
+
+def has_stored_id(document: Document) -> bool:
+    """Return whether the id of a document is the one that it was read with, and not a key that a program has set."""
+    stored = decode(members_of(getattr(document, "_source", b"{}")).get(METADATA, b"{}"))
+    if "@id" in stored:
+        return bool(stored["@id"] == document.id)
+    return FORMER_COLLECTIONS in document.metadata  # A pickle lacks the stored JSON.
 
 
 def has_assigned_expiry(document: Document) -> bool:

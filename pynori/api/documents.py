@@ -23,6 +23,7 @@ from pynori.api.document import (
     Document,
     Members,
     body_of,
+    has_stored_id,
     members_of,
     metadata_for,
     replacing_metadata,
@@ -96,29 +97,29 @@ class Documents[T]:
         """Return the id under which to write a key, given the collection's documents by their folded ids."""
         if (stored := _first_named(self.ids_for(key), versions)) is not None:
             return stored.id
-        bare_id = keys.bare_id_of(self.prefix, key)
-        # The writer refuses a bare id that has another spelling, and names that.
-        return bare_id if folded(bare_id) in versions else self.id_of(key)
+        other_id = keys.other_id_of(self.prefix, key)
+        # The writer refuses an id that has another spelling, and names that.
+        return other_id if folded(other_id) in versions else self.id_of(key)
 
     def places_of(self, given_keys: Sequence[Key], reads_all: bool) -> tuple[list[str], dict[str, str]]:
         """Return the ids under which to write some keys, and the checks that their other ids are still free.
 
-        Without the checks, two writers could each create one of a key's ids. A bare id is nearly always free, and then
-        the document that the write replaces is not read, unless `reads_all` is set.
+        Without the checks, two writers could each create one of a key's ids. The other id is nearly always free, and
+        then the document that the write replaces is not read, unless `reads_all` is set.
         """
-        bare_ids = [keys.bare_id_of(self.prefix, key) for key in given_keys]
-        pairs = [(key, bare_id) for key, bare_id in zip(given_keys, bare_ids, strict=True) if bare_id]
+        other_ids = [keys.other_id_of(self.prefix, key) for key in given_keys]
+        pairs = [(key, other_id) for key, other_id in zip(given_keys, other_ids, strict=True) if other_id]
         if not reads_all:
-            used = self._read_any([bare_id for _, bare_id in pairs])
-            pairs = [(key, bare_id) for key, bare_id in pairs if folded(bare_id) in used]
+            used = self._read_any([other_id for _, other_id in pairs])
+            pairs = [(key, other_id) for key, other_id in pairs if folded(other_id) in used]
         used = self._read_any([id for key, _ in pairs for id in self.ids_for(key)])
         own = {id: stored for id, stored in used.items() if self.is_in_collection(stored)}
         ids = [self._id_among(key, own) if own else self.id_of(key) for key in given_keys]
         checks = {}
-        for key, id, bare_id in zip(given_keys, ids, bare_ids, strict=True):
-            other_id = self.id_of(key) if own and folded(id) == folded(bare_id) else bare_id
-            if folded(other_id) not in used and is_possible_id(other_id):
-                checks[other_id] = ""
+        for key, id, other_id in zip(given_keys, ids, other_ids, strict=True):
+            unused_id = self.id_of(key) if own and folded(id) == folded(other_id) else other_id
+            if folded(unused_id) not in used and is_possible_id(unused_id):
+                checks[unused_id] = ""
         return ids, checks
 
     def _read_any(self, ids: Sequence[str]) -> dict[str, Stored]:
@@ -141,7 +142,9 @@ class Documents[T]:
             return self.own_key(value)
         if key == "":
             raise InvalidArgument("the id must not be empty. Pass None to use the object's own id or a generated one.")
-        if not isinstance(key, str) and (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
+        if isinstance(key, str):
+            return self._as_own_id(value, key)
+        if (fixed_key := self.model.fixed_key_of(value)) not in (None, key):
             # The object would be read back with its own id, and its next put would replace the document with that id.
             raise InvalidArgument(f"the id must match the object's own id {fixed_key}, got {key}")
         return key
@@ -153,7 +156,13 @@ class Documents[T]:
             if folded(key) == folded(self.prefix):
                 return None
             self.require_whole(key)
-        return key
+        return self._as_own_id(value, key) if isinstance(key, str) else key
+
+    def _as_own_id(self, value: Any, key: str) -> str:
+        """Return a key as an `OwnId` if it is the bare id with which the value was read from this collection."""
+        if not isinstance(value, Document) or key != value.id or keys.has_prefix(self.prefix, key):
+            return key
+        return keys.OwnId(key) if folded(value.collection) == folded(self.name) and has_stored_id(value) else key
 
     def require_whole(self, key: Key) -> None:
         """Raise InvalidArgument for a string that asks for a generated id, such as `products/2027/`."""

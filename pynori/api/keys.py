@@ -5,7 +5,8 @@ A string that begins with that prefix is an id already, and stands for itself. T
 meaning, so such a key gets a suffix, which `key_of` removes again.
 
 Older releases and other clients may have stored a document under a *bare id*, which is its key without the prefix. So a
-key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`.
+key may name several ids (`ids_for`), but a new document only ever gets that of `id_of`. A renamed collection has bare
+ids too. No string tells whether it is such an id or a key, so the id of a document that was read is an `OwnId`.
 
 Keys are case-sensitive, whereas the store has one place for all *spellings* of an id. A read therefore compares the id
 that it has found (`is_same_id`), and the writer does the same for a write (`ext/pynori_core/writer/spellings.pyx`).
@@ -38,6 +39,12 @@ _INTEGER = re.compile(r"0|-?[1-9][0-9]*")
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9A-F]{8}(?:-[0-9A-F]{4}){3}-[0-9A-F]{12}")
 
 
+class OwnId(str):
+    """The bare id with which a document was read. It names what the same key does, but a new document keeps it."""
+
+    __slots__ = ()
+
+
 def id_of(prefix: str, key: Key) -> str:
     """Return the id that a new document with this key gets. Raises InvalidArgument for a key of another type.
 
@@ -46,6 +53,8 @@ def id_of(prefix: str, key: Key) -> str:
     if type(key) is not str:
         if not isinstance(key, str):
             return prefix + _text_of_number(prefix, key)
+        if type(key) is OwnId:
+            return str.__str__(key)
         key = str.__str__(key)
     if key.startswith(prefix) or not key:
         return key
@@ -85,6 +94,8 @@ def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
         return f"{prefix}{key}", str(key)
     if type(key) is str and prefix and "/" not in key and key[-1:] not in "|":
         return key, prefix + key
+    if type(key) is OwnId:
+        return ids_for(prefix, str.__str__(key))
     id = id_of(prefix, key)
     if not isinstance(key, str):
         bare_id = id[len(prefix) :]
@@ -97,11 +108,13 @@ def ids_for(prefix: str, key: Key) -> tuple[str, ...]:
     return key if type(key) is str else str.__str__(key), id
 
 
-def bare_id_of(prefix: str, key: Key) -> str:
-    """Return the id without the prefix that a key may name, or "" if there is none."""
+def other_id_of(prefix: str, key: Key) -> str:
+    """Return the id that a key may name besides that of `id_of`, or "". It is the bare one, except for an `OwnId`."""
     ids = ids_for(prefix, key)
     if len(ids) == 1:
         return ""
+    if type(key) is OwnId:
+        return ids[1]
     return ids[0] if isinstance(key, str) else ids[0][len(prefix) :]
 
 
