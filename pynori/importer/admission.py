@@ -79,6 +79,7 @@ class Admission:
         self._earlier = earlier
         self._ids = ids
         self._row_count = 0
+        self._bare_ids: dict[int, str] = {}  # of the rows that are being planned, by their indexes
         self._counts: Counter[Obstacle] = Counter()
         self._examples: dict[Obstacle, str] = {}
         # For each id that the file has in conflict and the database without: whether one of the versions is equal.
@@ -86,8 +87,11 @@ class Admission:
 
     def plan(self, rows: Sequence[Row]) -> list[Step]:
         """Return a step for each of the next rows."""
+        self._bare_ids.clear()
         steps = [self._step_of(index, row) for index, row in enumerate(rows, self._row_count)]
         named = [step for step in steps if step.id and not step.reason]
+        if self._target is not None and self._bare_ids:
+            self._take_bare_ids(self._target, [step for step in named if step.index in self._bare_ids])
         is_repeated = self._ids.add([step.id for step in named])
         for step, is_taken in zip(named, is_repeated, strict=True):
             if is_taken:
@@ -127,6 +131,8 @@ class Admission:
         except Rejected as error:
             step.reason = str(error)
             return step
+        if self.maker.bare_id:
+            self._bare_ids[index] = self.maker.bare_id
         step.is_done = index < self._earlier.confirmed_count
         if not step.id and index >= self._earlier.count_without_ledger:
             step.mark = fingerprint(row)
@@ -134,6 +140,13 @@ class Admission:
             if self._earlier.is_mended and not step.id:
                 self._note(Obstacle.MENDED, step, excerpt(step.source.decode(errors="replace")))
         return step
+
+    def _take_bare_ids(self, target: Target, steps: list[Step]) -> None:
+        """Give a row its id without the prefix if its collection has that document, as `pynori.open` does for a key."""
+        bare_ids = [self._bare_ids[step.index] for step in steps]
+        for step, bare_id, stored in zip(steps, bare_ids, target.stored(bare_ids), strict=True):
+            if stored is not None and lower(stored.collection) == collection_of(step.body):
+                step.id = bare_id
 
     def _refuse_repeated(self, step: Step, row: Row) -> None:
         if row.key:  # The rows of a SQL table have different keys, and nobody could give them others.

@@ -47,11 +47,13 @@ class DocumentMaker:
         self._id_name = "_id" if options.id_field is None else options.id_field
         self._decode_essentials = _essentials_decoder(self._id_name)
         self.has_own_collections = False  # whether a row has named its collection
+        self.bare_id = ""  # the id of the latest row without the prefix, if the row has it so
         self._has_unwrapped = False
         self._has_used_own_ids = False
 
     def make(self, row: Row) -> tuple[str, bytes]:
         """Return the id and the body of a row's document. The id is "" if it needs a new one. Raises: Rejected."""
+        self.bare_id = ""
         if row.reason:
             raise Rejected(row.reason)
         text = row.text
@@ -86,6 +88,7 @@ class DocumentMaker:
         if key:
             if _CONTROL.search(key):
                 raise Rejected(f"the id {excerpt(key)} contains a control character")
+            self.bare_id = key
             id = self.prefix + key
             _check_id(id)
         elif self._options.id_field is not None:
@@ -158,7 +161,10 @@ class DocumentMaker:
             raise Rejected(f"the id field {name} must be a non-empty string or a number")
         if _CONTROL.search(value):
             raise Rejected(f"the id {excerpt(value)} contains a control character")
-        return value if "/" in value and lower(value).startswith(lower(prefix)) else prefix + value
+        if "/" in value and lower(value).startswith(lower(prefix)):
+            return value
+        self.bare_id = value
+        return prefix + value
 
 
 def _field_at(members: Members, path: str) -> msgspec.Raw | None:

@@ -244,3 +244,15 @@ def test_an_export_does_not_replace_an_attachment(near_place: Place, tmp_path: P
     assert "overwrite an attachment" in near_place.load(export, "refused")
     with pynori.open(near_place.address) as db, db.collection("Rows").attachments("rows/1").open("photo") as file:
         assert file.read() == b"ours"
+
+
+def test_a_row_with_a_bare_id_does_not_duplicate_its_document(place):
+    place.put("memos/2-A", n=1, kept=True)
+    place.put("7", n=1)
+    place.put("8", collection="Others", n=1)
+    rows = "id,n\nmemos/2-A,20\n7,70\n8,80\n"
+    place.by_id(rows, "refused")
+    place.by_id(rows, merge="")
+    numbers = {id: document["n"] for id, document in place.documents().items()}
+    assert numbers == {"memos/2-A": 20, "7": 70, "8": 1, "rows/8": 80}
+    assert place.documents()["memos/2-A"]["kept"]
