@@ -16,6 +16,7 @@ from msgspec.json import encode
 from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
+from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.database import Database
 from pynori.dumps.catalog import Catalog
 from pynori.dumps.export_items import ItemExport, element
@@ -108,7 +109,7 @@ def _text(
         if name == "Conflicts" and catalog.record is not None:
             result.begin("DatabaseRecord")
             result.count("DatabaseRecord")
-            yield b',"DatabaseRecord":' + encode(catalog.record)
+            yield b',"DatabaseRecord":' + encode(_with_chosen_rules(catalog.record, options))
         if SECTIONS[name] in options.types:
             result.begin(kind_of(SECTIONS[name]))
             yield b',"%b":[' % name.encode()
@@ -119,6 +120,15 @@ def _text(
             yield from pieces
             yield b"]"
     yield b"}"
+
+
+def _with_chosen_rules(record: Mapping[str, Any], options: DumpOptions) -> Mapping[str, Any]:
+    """Return a record without the declarations of the collections that the dump leaves out."""
+    if not options.collections or CATALOG not in record:
+        return record
+    entries = record[CATALOG].get("Collections", {})
+    chosen = {name: entry for name, entry in entries.items() if options.has_collection(name)}
+    return {**record, CATALOG: {**record[CATALOG], "Collections": chosen}}
 
 
 def _subscriptions(catalog: Catalog, result: DumpResult) -> Iterator[bytes]:
