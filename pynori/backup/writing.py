@@ -30,6 +30,7 @@ from pynori.backup.index_images import image_pieces
 from pynori.backup.lineages import EMPTY_ANCESTOR_POSITION
 from pynori.backup.source import Moment, Source
 from pynori.documents.horizons import positions_under
+from pynori.documents.operation_marks import require_whole
 from pynori.errors import with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of
@@ -146,6 +147,7 @@ class Backup:
                     file.add(Piece.INDEX, piece)
             self._catch_up(file, buffer)
             moment = stack.enter_context(self._source.moment())
+            require_whole(moment.snapshot)
             while rows := self._next_rows(moment.snapshot, buffer):
                 file.add(Piece.ROWS, rows)
             summary = self._write_blocks(file, moment)

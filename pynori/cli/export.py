@@ -19,12 +19,14 @@ from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.export_rules import SourceRules, read_served_rules
 from pynori.cli.files import write_lines
-from pynori.cli.named_database import is_served_encrypted
+from pynori.cli.named_database import ending_on_errors, is_served_encrypted
 from pynori.cli.outputs import open_output, output_key, with_protection
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
+from pynori.documents.collection_names import MIGRATIONS
+from pynori.documents.operation_marks import refuse_running
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.importer.contents import with_ttl
@@ -58,6 +60,7 @@ Source: TypeAlias = "_Served | OpenFolder"
 
 
 class _Metadata(msgspec.Struct):
+    id: str = msgspec.field(name="@id", default="")
     collection: str = msgspec.field(name="@collection", default="@empty")
 
 
@@ -244,12 +247,20 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
 
 
 def _documents(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:
+    """Yield the lines of a stream of all documents. Its route also serves plain reads, so it refuses no mark."""
+
+    def is_wanted(name: str) -> bool:
+        return collection is None or to_lower(name) == to_lower(collection)
+
     pieces = client.stream("GET", database_path(database, "/streams/docs"))
     for _, text in array_elements(lambda: next(pieces, b"")):
         line = text.encode("utf-8")
-        if collection is None or _is_of(line, collection):
+        if collection is None and MIGRATIONS not in text:  # Most lines need not be decoded.
             yield line
-
-
-def _is_of(document: bytes, collection: str) -> bool:
-    return to_lower(msgspec.json.decode(document, type=_Document).metadata.collection) == to_lower(collection)
+            continue
+        metadata = msgspec.json.decode(line, type=_Document).metadata
+        if metadata.collection == MIGRATIONS:
+            with ending_on_errors():
+                refuse_running(metadata.id, line, is_wanted)
+        if is_wanted(metadata.collection):
+            yield line

@@ -26,6 +26,7 @@ from pynori.documents.counters import VALUE_MIN, Counter
 from pynori.documents.database import Database
 from pynori.documents.export.versions import TOMBSTONE, VERSION, heads_of, version_json, with_metadata
 from pynori.documents.kinds import Kind, owners_of
+from pynori.documents.operation_marks import require_whole
 from pynori.documents.renamed_revisions import history_with_collections
 from pynori.documents.series.commands import is_incremental
 from pynori.documents.series.reads import Series, stored_series
@@ -62,8 +63,8 @@ def element(value: object) -> bytes:
 class ItemExport:
     """The export of one snapshot's items.
 
-    The constructor raises JavaScriptError if the transform script does not compile. The methods may also raise the
-    engine's errors.
+    The constructor raises JavaScriptError if the transform script does not compile, and OperationFailed in the middle
+    of a rename or a drop. The methods may also raise the engine's errors.
     """
 
     def __init__(
@@ -75,6 +76,7 @@ class ItemExport:
         collections: Sequence[str] = (),
     ) -> None:
         """For a shard, `collections` has the names of the collections of all shards."""
+        require_whole(snapshot, options.has_collection)
         self._database = database
         self._snapshot = snapshot
         self._options = options

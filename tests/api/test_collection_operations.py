@@ -8,10 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 import pynori
+from pynori.cli.main import cli
 from pynori.client.http import HttpClient
-from pynori.errors import DiskFull, DuplicateValue, InvalidArgument
+from pynori.errors import DiskFull, DuplicateValue, InvalidArgument, PynoriError
 from tests.api.test_renaming import before_step
 from tests.sharding.databases import STRONG, running_cluster
 from tests.waiting import wait_until
@@ -99,6 +101,26 @@ def test_the_count_is_right_when_the_server_or_the_leader_is_killed(tmp_path, no
             assert sizes(db) == (0, 0)
 
 
+def test_the_folder_of_a_killed_server_is_not_copied_half_done(tmp_path):
+    trigger = tmp_path / "trigger"
+    command = [sys.executable, "-m", "tests.api.killed_operations", str(trigger), "serve"]
+    with running_cluster(tmp_path, 1, command=command) as cluster:
+        database = cluster.create()
+        with pynori.open(f"{database.url}/{database.name}", timeout=1) as db:
+            parts = fill(db)
+            trigger.touch()
+            with pytest.raises(PynoriError):
+                parts.drop()
+        wait_until(lambda: cluster.nodes[0].process.poll() is not None)
+        (folder,) = tmp_path.glob(f"**/Databases/{database.name}")
+        export = ["export", "--folder", str(folder)]
+        for arguments in (export, [*export, "--format", "dump"], ["copy", str(folder), str(tmp_path / "copy")]):
+            refused = CliRunner().invoke(cli, arguments)
+            assert refused.exit_code and "half done" in refused.stderr
+        cluster.nodes[0].kill()
+        cluster.nodes[0].start()
+
+
 def test_the_golden_operations_are_finished(tmp_path):
     with pynori.open(tmp_path) as db:
         fill(db)
@@ -110,7 +132,7 @@ def test_the_golden_operations_are_finished(tmp_path):
 
 
 def test_a_mark_without_an_operation_lets_a_rename_be_completed(db):
-    """Earlier releases have left such marks, and so does the restore of a half-done rename."""
+    """Earlier releases have left such marks, and so does a rename that fails."""
     parts = fill(db)
     db.collection("Items").put({})
     mark_id = "@migrations/@renames/Parts/@to/Items/@mark"

@@ -11,7 +11,7 @@ from functools import partial
 from itertools import groupby
 
 import msgspec
-from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, key_of
+from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, StoredDocument, key_of
 from pynori_core.tools import Salvage
 from pynori_core.writer import DocumentWriter
 
@@ -31,6 +31,7 @@ from pynori.documents.export.lines import (
 )
 from pynori.documents.export.versions import VERSION, heads_of, version_json
 from pynori.documents.kinds import Flag, Kind, owners_of
+from pynori.documents.operation_marks import require_whole
 from pynori.documents.revisions import history, json_of
 from pynori.documents.series.reads import Series, stored_series
 from pynori.documents.series.rows import Header
@@ -98,13 +99,24 @@ def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool]
             yield ConflictLine(*identity, is_rival, document, bool(head.item_flags & Flag.ARCHIVED))
 
 
+def exported_documents(snapshot: DocumentSnapshot, collection: str) -> Iterator[StoredDocument]:
+    """Yield the documents of a collection, or all for "". Raises OperationFailed amid a rename or a drop."""
+
+    def is_wanted(name: str) -> bool:
+        return not collection or lower(name) == lower(collection)
+
+    require_whole(snapshot, is_wanted)
+    for document in snapshot.by_prefix(""):
+        if is_wanted(document.collection):
+            yield document
+
+
 def exported_text(
     snapshot: DocumentSnapshot, collection: str, all_revisions: bool, carried: bool = True
 ) -> Iterator[bytes]:
     """Yield the JSON of the documents and then, if `carried` is true, that of `exported_lines`."""
-    for document in snapshot.by_prefix(""):
-        if not collection or lower(document.collection) == lower(collection):
-            yield document.json
+    for document in exported_documents(snapshot, collection):
+        yield document.json
     if carried:
         yield from map(msgspec.json.encode, exported_lines(snapshot, collection, all_revisions))
 

@@ -17,7 +17,15 @@ from pynori.documents.wire import LIMIT_KEY
 from pynori.errors import InvalidArgument, from_engine
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
-from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream, up_to_limit
+from pynori.http.core.stream import (
+    as_lines,
+    as_object,
+    few_documents,
+    made_in_thread,
+    prefix_stream,
+    read_ahead,
+    up_to_limit,
+)
 from pynori.letters import to_lower
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
@@ -25,7 +33,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.text.filters import lower
 
 
-def get(request: Request) -> StreamResponse:
+async def get(request: Request) -> Response | StreamResponse:
     """Return a snapshot of the documents as JSON lines, then their attachments, counters, time series and revisions."""
     opened = request.open_database()
     collection = collection_of(request)
@@ -46,7 +54,7 @@ def get(request: Request) -> StreamResponse:
             async for piece in threaded(request.server.query_threads, lines(snapshot), snapshot.close):
                 yield piece
 
-    return StreamResponse(pieces(), JSON_LINES)
+    return await read_ahead(StreamResponse(pieces(), JSON_LINES), 0)  # so that a refusal sets the status
 
 
 def collection_of(request: Request) -> str:

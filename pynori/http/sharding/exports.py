@@ -17,7 +17,7 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot, key_of
 
 from pynori import limits
-from pynori.documents.export.writing import exported_lines
+from pynori.documents.export.writing import exported_documents, exported_lines
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse
 from pynori.http.core.stream import read_ahead
 from pynori.http.handlers.exports import collection_of, keeps_revisions, require_collection
@@ -28,7 +28,6 @@ from pynori.server.server import Server
 from pynori.server.transfer.sharding.exports import export_at_cut, open_exports
 from pynori.sharding.cuts import close_streams
 from pynori.sharding.shards import together
-from pynori.text.filters import lower
 
 CALL: Final = "export"
 PAGE_SIZE_BYTES: Final = 256 * limits.KIB  # a shard ends a page when it has reached this size
@@ -97,9 +96,7 @@ def _exported_items(snapshot: DocumentSnapshot, collection: str, all_revisions: 
 def _pages(snapshot: DocumentSnapshot, collection: str) -> Iterator[Page]:
     page: Page = []
     size_bytes = 0
-    for document in snapshot.by_prefix(""):
-        if collection and lower(document.collection) != collection:
-            continue
+    for document in exported_documents(snapshot, collection):
         json = document.json
         page.append((key_of(document.id), json))
         size_bytes += len(json)

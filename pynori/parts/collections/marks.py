@@ -6,7 +6,6 @@ That of a rename also tells a later call that the documents under the new name a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 import msgspec
 from pynori_core.documents import Batch
@@ -14,21 +13,10 @@ from pynori_core.documents import Batch
 from pynori.documents.collection_names import MIGRATIONS, forwarding_id, record_id
 from pynori.documents.collection_operations import Order
 from pynori.documents.database import Database
+from pynori.documents.operation_marks import DROPS, MARK_PREFIXES, RENAMES, MarkBody, read_mark
 from pynori.errors import with_our_errors
 from pynori.parts.collections.contents import Row, Shard
 from pynori.text.filters import lower
-
-_RENAMES: Final = "@renames"  # in the id of a mark, in place of a collection's name
-_DROPS: Final = "@drops"
-
-
-class _Body(msgspec.Struct, rename="pascal"):
-    names: list[str] = []  # in lower case
-    operation: str = ""
-    count: int = 0
-
-
-_body_of = msgspec.json.Decoder(_Body).decode
 
 
 class Mark(msgspec.Struct, frozen=True):
@@ -44,7 +32,7 @@ class Mark(msgspec.Struct, frozen=True):
         stored = await database.fetch(_id_of(order))
         if stored is None:
             return cls(order)
-        body = _body_of(stored.json)
+        body = read_mark(stored.json)
         is_own = body.operation == order.id
         return cls(order, stored.change_vector, is_own, body.count if is_own else 0)
 
@@ -56,7 +44,7 @@ class Mark(msgspec.Struct, frozen=True):
     def advance(self, batch: Batch, count: int) -> None:
         """Have a batch add to the count, if the mark is unchanged. The first of a rename also leaves a forwarding."""
         order = self.order
-        body = _Body(list(map(lower, order.names)), order.id, self.count + count)
+        body = MarkBody(list(map(lower, order.names)), order.id, self.count + count)
         batch.put(_id_of(order), _document(msgspec.to_builtins(body)), self.change_vector)
         if order.new_name is not None and not self.is_own:
             batch.put(forwarding_id(order.collection), _document({"To": order.new_name}))
@@ -65,15 +53,23 @@ class Mark(msgspec.Struct, frozen=True):
 
 async def marks_naming(shards: Sequence[Shard], collection: str) -> list[Row]:
     """Return the marks of the drops of a collection, and of the renames from and to its name."""
-    prefixes = (record_id(_RENAMES, ""), record_id(_DROPS, ""))
-    rows = [row for shard in shards for prefix in prefixes for row in await shard.by_prefix(prefix)]
-    return [row for row in rows if lower(collection) in _body_of(row.json).names]
+    rows = [row for shard in shards for prefix in MARK_PREFIXES for row in await shard.by_prefix(prefix)]
+    return [row for row in rows if lower(collection) in read_mark(row.json).names]
+
+
+@with_our_errors
+def batch_of_stops(marks: Sequence[Row]) -> Batch:
+    """Return the puts that take the operation out of some marks, so that the database can be copied again."""
+    batch = Batch()
+    for row in marks:
+        batch.put(row.id, _document({"Names": read_mark(row.json).names}), row.change_vector)
+    return batch
 
 
 def _id_of(order: Order) -> str:
     if order.new_name is None:
-        return record_id(_DROPS, order.id)
-    return record_id(_RENAMES, f"{order.collection}/@to/{order.new_name}/@mark")
+        return record_id(DROPS, order.id)
+    return record_id(RENAMES, f"{order.collection}/@to/{order.new_name}/@mark")
 
 
 def _document(members: dict[str, object]) -> bytes:

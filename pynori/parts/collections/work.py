@@ -40,7 +40,7 @@ from pynori.errors import (
 from pynori.parts.collections import migrations, settings
 from pynori.parts.collections.contents import Cursor, Row, Shard, Survey, batch_of_moves
 from pynori.parts.collections.dependants import is_caused_by, refuse_dependants
-from pynori.parts.collections.marks import Mark, marks_naming
+from pynori.parts.collections.marks import Mark, batch_of_stops, marks_naming
 from pynori.parts.collections.site import Site
 from pynori.parts.runner import Host
 from pynori.text.filters import lower
@@ -332,6 +332,10 @@ class StageWork:
         if marks and not has_failed:
             await self._confirm()
             await self._database.submit(_batch_of_deletes(marks))
+        elif marks:
+            await self._confirm()
+            with suppress(DiskFull):  # The operation has to end, or it would block the drop that makes room.
+                await self._database.submit(batch_of_stops(marks))
         if not has_failed:
             await self._delete_indexes()
         advanced = Operation(self._order, Stage.ENDED, count=self._operation.count)
