@@ -240,6 +240,9 @@ class Operations(Protocol):
     def collection_progress(self, id: str) -> Progress:
         """Wait a moment for the end of a rename or a drop, and return its progress."""
 
+    def unfinished_collection_orders(self) -> list[Order]:
+        """Return the renames and drops that have not ended, among all that were begun before this call."""
+
     def configuration(self, field: str) -> dict[str, Any] | None:
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
 

@@ -72,8 +72,8 @@ def _carry_out(backend: Backend, order: Order) -> int:
     while True:
         progress = _begin(backend, order)
         running = progress.order
-        while not progress.has_ended:
-            progress = _ask_patiently(backend, running, partial(backend.operations.collection_progress, running.id))
+        if not progress.has_ended:
+            progress = wait_for_end(backend, running)
         is_same_rename = order.new_name is not None and [*map(folded, running.names)] == [*map(folded, order.names)]
         if running.id == order.id or (is_same_rename and progress.failure is None):
             break
@@ -81,6 +81,14 @@ def _carry_out(backend: Backend, order: Order) -> int:
         raise error_of_code(failure.code, failure.message, failure.attributes)
     backend.await_replicas()
     return progress.count
+
+
+def wait_for_end(backend: Backend, order: Order) -> Progress:
+    """Return the result of a stored order. Raises OutcomeNotKnown if it makes no progress within the timeout."""
+    while True:
+        progress = _ask_patiently(backend, order, partial(backend.operations.collection_progress, order.id))
+        if progress.has_ended:
+            return progress
 
 
 def _begin(backend: Backend, order: Order) -> Progress:

@@ -34,6 +34,7 @@ from pynori.errors import (
     IndexDoesNotExist,
     InvalidArgument,
     OutcomeNotKnown,
+    RouteNotFound,
     SubscriptionDoesNotExist,
     Unavailable,
     code_of_wire_name,
@@ -139,6 +140,13 @@ class ServerOperations:
             return progress
         finally:
             self._changed()
+
+    def unfinished_collection_orders(self) -> list[Order]:
+        try:
+            reply = _checked(self._send("GET", "/collections/operations/unfinished"))
+        except RouteNotFound:  # Such a server does not rename or drop collections.
+            return []
+        return msgspec.convert(reply.json()["Results"], list[Order])
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         reply = self._send("GET", f"/{CONFIGURATION_PATHS[field]}/config")

@@ -130,6 +130,11 @@ def operations_in(record: Mapping[str, Any]) -> list[Operation]:
         raise InvalidArgument(f"'{FIELD}' is malformed: {error}") from None
 
 
+def unfinished_orders(record: Mapping[str, Any]) -> list[Order]:
+    """Return the orders of a record that have not ended. Raises InvalidArgument."""
+    return [operation.order for operation in operations_in(record) if not operation.has_ended]
+
+
 def has_unfinished(record: Mapping[str, Any]) -> bool:
     """Return whether a record has an operation to resume. The part that follows the record reports a malformed one."""
     try:

@@ -34,7 +34,8 @@ from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.api.write_order import WriteOrder
 from pynori.documents.catalog import Catalog, CatalogChange
-from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress
+from pynori.documents.collection_operations import FIELD as OPERATIONS
+from pynori.documents.collection_operations import WAIT_MS_MAX, Order, Progress, unfinished_orders
 from pynori.documents.edits import Edit
 from pynori.documents.guards import PrecedenceRequest
 from pynori.documents.statistics import DatabaseStatistics
@@ -650,6 +651,9 @@ class _JoinedOperations:
 
     def collection_progress(self, id: str) -> Progress:
         return self._progress("collection_progress", id)
+
+    def unfinished_collection_orders(self) -> list[Order]:
+        return unfinished_orders({OPERATIONS: self.configuration(OPERATIONS)})
 
     def _progress(self, name: str, argument: object) -> Progress:
         return self._joined._run(

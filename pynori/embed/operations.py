@@ -121,6 +121,11 @@ class HeldOperations:
         part = self.start_collection_operations()
         return self._settled_parts().on_loop(lambda: part.progress(id))
 
+    def unfinished_collection_orders(self) -> list[Order]:
+        from pynori.documents.collection_operations import FIELD, unfinished_orders
+
+        return unfinished_orders({FIELD: self.configuration(FIELD)})
+
     def start_collection_operations(self) -> CollectionOperations:
         """Return the part that runs renames and drops. It resumes the unfinished ones when it starts."""
         from pynori.embed.collection_operations import part_of

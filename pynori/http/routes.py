@@ -310,6 +310,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/collections/docs", unless_incomplete(collections.documents), READ),
     Route("GET", "/databases/{db}/collections/export", exploring.export, READ),
     Route("GET", "/databases/{db}/collections/operations", collection_operations.progress, WRITE),
+    Route("GET", "/databases/{db}/collections/operations/unfinished", collection_operations.unfinished, WRITE),
     audited(whole("POST", "/databases/{db}/collections/operations", collection_operations.begin, WRITE)),
     Route("GET", "/databases/{db}/collections/preview", collections.preview, READ),
     Route("GET", "/databases/{db}/collections/stats", unless_incomplete(collections.statistics), READ),

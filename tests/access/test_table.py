@@ -39,7 +39,7 @@ UNUSUAL = {
         "POST ~/schema-validation/validate, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),
-    "write": "GET ~/hilo/next, GET ~/collections/operations",
+    "write": "GET ~/hilo/next, GET ~/collections/operations, GET ~/collections/operations/unfinished",
     "database admin": "POST ~/debug/queries/kill, GET ~/debug/queries/running, POST ~/studio/sample-data",
     "operator": (
         "PUT ~/admin/connection-strings, POST ~/admin/connection-strings/test, PUT ~/admin/journals, "

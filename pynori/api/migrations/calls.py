@@ -11,6 +11,7 @@ from typing import Any, Final
 from pynori.api.connected import Connected
 from pynori.api.documents import Documents
 from pynori.api.migrations.definitions import Migration, MigrationReport, identify
+from pynori.api.migrations.exclusion import wait_for_operations
 from pynori.api.migrations.former_names import admit_single, check_collection, warn_of_unrelated_list
 from pynori.api.migrations.history import Record, validate_list, validate_order
 from pynori.api.migrations.progress import Progress, ProgressOption
@@ -93,8 +94,10 @@ def migrate_collection(documents: Documents[Any], migration: Migration, is_named
     if record.finished and not record.marks:
         return 0
     backend = documents.database.backend
-    if record == Record() and not admit_single(backend, migration, is_named):
-        return 0
+    if record == Record():
+        wait_for_operations(backend, migration)  # A rename may bring the record of this function under another name.
+        if not admit_single(backend, migration, is_named):
+            return 0
     if not record.finished:
         check_collection(backend, migration)
         _check_unfinished_rename(documents.database, migration, [])

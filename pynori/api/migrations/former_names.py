@@ -35,7 +35,7 @@ def _has_documents(backend: Backend, collection: str) -> bool:
     return bool(list(backend.scan(None, collection, "", 0, 1, False)))
 
 
-def check_collection(backend: Backend, migration: Migration) -> None:
+def check_collection(backend: Backend, migration: Migration, warns: bool = True) -> None:
     """Refuse an unfinished migration of a collection that was renamed. Only warn if the old name is in use again."""
     old_name = migration.collection
     new_name = _present_name(backend, old_name)
@@ -48,7 +48,8 @@ def check_collection(backend: Backend, migration: Migration) -> None:
     )
     if not _has_documents(backend, old_name):
         raise InvalidArgument(message)
-    warn_caller(message, UserWarning)
+    if warns:
+        warn_caller(message, UserWarning)
 
 
 def warn_of_unrelated_list(backend: Backend, migrations: Sequence[Migration]) -> None:

@@ -24,6 +24,7 @@ from pynori.api.documents import Documents
 from pynori.api.long_writes import next_transaction
 from pynori.api.migrations.class_check import check_results
 from pynori.api.migrations.definitions import Migration, MigrationReport, takes_step
+from pynori.api.migrations.exclusion import acquire_alone
 from pynori.api.migrations.freezing import Freezer
 from pynori.api.migrations.lease import Lease, Overtaken
 from pynori.api.migrations.progress import Progress
@@ -128,9 +129,10 @@ class Runner:
 
     def run(self) -> None:
         """Return when the migration has finished, whoever has done the work."""
-        self._database.backend.require_one_order("a migration")
+        backend = self._database.backend
+        backend.require_one_order("a migration")
         try:
-            while not self._lease.record.finished and self._lease.acquire():
+            while not self._lease.record.finished and acquire_alone(backend, self._lease, self._migration):
                 self.has_run = True
                 with suppress(Overtaken), closing(Backlog(self._source)) as backlog:
                     self._work_through(backlog)

@@ -18,3 +18,8 @@ async def begin(request: Request) -> Response:
 async def progress(request: Request) -> Response:
     """Wait up to a second for the end of the rename or drop with an `id`, and return its progress."""
     return json_response(await request.open_database().collection_operations.progress(request.text("id")))
+
+
+async def unfinished(request: Request) -> Response:
+    """Return the orders of the renames and drops that have not ended, as `Results`."""
+    return json_response({"Results": await request.open_database().collection_operations.unfinished()})

@@ -68,6 +68,7 @@ RULES: Rules = {
     "POST /attachments/bulk": own(attachments.get_many, "by id"),
     "GET /collections/docs": own(listings.collection, "each shard"),
     "GET /collections/operations": own(_on_first_shard, "first shard"),
+    "GET /collections/operations/unfinished": own(_on_first_shard, "first shard"),
     "POST /collections/operations": own(_on_first_shard, "first shard"),
     "GET /collections/preview": own(listings.preview, "each shard"),
     "GET /collections/stats": each(collection_statistics, counts_documents=True),

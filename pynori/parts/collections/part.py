@@ -20,6 +20,7 @@ from pynori.documents.collection_operations import (
     Progress,
     Stage,
     operations_in,
+    unfinished_orders,
     with_operation,
 )
 from pynori.documents.database import Database
@@ -142,6 +143,11 @@ class CollectionOperations(Part):
         if (operation := self._find(id)) is None:
             raise errors.OperationFailed("the rename or drop is not running, and its result is no longer known")
         return self._progress_of(operation)
+
+    async def unfinished(self) -> list[Order]:
+        """Return the orders that have not ended, among all that were stored before this call."""
+        await self._runner.host.confirm_majority()
+        return unfinished_orders(self._site.record())
 
     def _find(self, id: str) -> Operation | None:
         return next((operation for operation in operations_in(self._site.record()) if operation.order.id == id), None)

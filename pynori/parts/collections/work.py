@@ -165,6 +165,7 @@ class StageWork:
         migrations.refuse_running(old_records)
         if is_merge and has_documents:
             new_records = await migrations.read_records(self._shards, new_name, collections)
+            migrations.refuse_running(new_records)
             migrations.refuse_other_progress(old_name, old_records, new_name, new_records)
         if has_documents and not (has_begun or self._order.has_full_ids):
             await self._refuse_chosen_keys()
