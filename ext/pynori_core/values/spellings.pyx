@@ -19,6 +19,7 @@ cdef enum:
 
 cdef double DURATION_SECONDS_MAX = 9e12  # The microseconds of a longer duration do not fit 64 bits.
 cdef double EPOCH_SECONDS_MAX = 2e10     # pydantic takes a larger number for milliseconds.
+cdef double TIMESTAMP_SECONDS_MAX = 3e11  # beyond the year 9999, and far from an overflow of ticks
 cdef int64_t UNIX_EPOCH_TICKS = 621355968000000000
 cdef const char* BASE64_DIGITS = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
@@ -196,7 +197,7 @@ cdef size_t base64_normalize(uint8_t* text, size_t size) noexcept nogil:
 cdef int64_t epoch_ticks(double number) noexcept nogil:
     cdef double seconds = number if fabs(number) <= EPOCH_SECONDS_MAX else number / 1000
     cdef int64_t microseconds = 0
-    if not fabs(seconds) <= UNIX_EPOCH_TICKS / MICROSECONDS_PER_SECOND or not seconds_convert(seconds, &microseconds):
+    if not fabs(seconds) <= TIMESTAMP_SECONDS_MAX or not seconds_convert(seconds, &microseconds):
         return -1
     return UNIX_EPOCH_TICKS + microseconds * TICKS_PER_MICROSECOND
 
@@ -212,5 +213,7 @@ cdef int64_t lax_ticks(Text text, bint* has_zone) noexcept nogil:
     cdef int64_t ticks = timestamp_parse(midnight, TIMESTAMP_TEXT_SIZE)
     cdef Text time_of_day = Text(text.data + DATE_TEXT_SIZE + 1, text.size - DATE_TEXT_SIZE - 1)
     if ticks < 0 or not time_of_day_convert(time_of_day, &microseconds, has_zone):
+        return -1
+    if fabs(microseconds) > TIMESTAMP_SECONDS_MAX * MICROSECONDS_PER_SECOND:
         return -1
     return ticks + microseconds * TICKS_PER_MICROSECOND
