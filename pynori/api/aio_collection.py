@@ -87,7 +87,7 @@ class AsyncCollection[T]:
 
     @like(Collection.get)
     async def get(self, id: Key) -> T | None:
-        is_quick = self.sync.documents.database.backend.reads_at_once()
+        is_quick = self.sync.model.is_prepared and self.sync.documents.database.backend.reads_at_once()
         return self.sync.get(id) if is_quick else await self._calls.read(self.sync.get, id)
 
     @like(Collection.get_many)

@@ -4,6 +4,8 @@
 record nor the name of the collection tells which class that is, it is refused. A class that has no relatives is exempt:
 nothing tells it from a renamed base class, or from a view that the program has asked for by the collection's name.
 
+Which class may store unmarked objects thus follows from the program's text, and never from the order of writes.
+
 The functions here send no request.
 """
 
@@ -13,8 +15,8 @@ from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from pynori.api.mapping.history import marks_of
-from pynori.api.mapping.relatives import ancestors_of, is_in_union
-from pynori.api.mapping.shapes import Shape
+from pynori.api.mapping.relatives import ancestors_of, class_named, is_in_union, note_union
+from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.models import Model
 from pynori.api.names import folded
 from pynori.documents.classes import BaseClass, ClassRecord
@@ -38,9 +40,9 @@ def find_unmarked(model: Model[Any], collection: str, record: ClassRecord, is_de
     for names in (record.base_names, record.former_bases):
         if (unmarked := _under_known_base(model, set(names), is_declared or _is_admitted(model, record))) is not None:
             return unmarked
-    if len(model.shapes) > 1 or (not record.bases and folded(collection) == folded(model.collection or "")):
+    shape, *others = model.shapes
+    if others or (folded(collection) == folded(model.collection or "") and not is_among(shape, record.ancestors)):
         return OWN
-    (shape,) = model.shapes
     has_relatives = ancestors_of(model.shapes) or is_in_union(shape.of)
     return UNKNOWN if has_relatives or is_among(shape, {*record.marks, *record.ancestors}) else OWN
 
@@ -69,6 +71,17 @@ def _under_known_base(model: Model[Any], names: set[str], is_member: bool) -> Un
 
 def _is_admitted(model: Model[Any], record: ClassRecord) -> bool:
     return is_among(model.shapes[0], record.marks)
+
+
+def note_recorded_union(model: Model[Any], record: ClassRecord) -> None:
+    """Make a class a relative of the classes of the program that the collection stores with a mark."""
+    own = model.shapes[0]
+    if not is_among(own, (*record.base_names, *record.marks)):
+        return
+    for mark in set(record.marks) - model.own_names() - model.relatives():
+        kind = class_named(mark, own.of)
+        if kind is not None and (shape := shape_of(kind)) is not None:
+            note_union([own, shape])
 
 
 def refuse_namesake(shape: Shape, collection: str, record: ClassRecord, writes: bool) -> None:

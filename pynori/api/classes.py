@@ -3,8 +3,7 @@
 Opening a collection sends no request. Its `CollectionModel` calls this module at its first read, at its first write and
 at the first object of each subclass. `base_classes.py` interprets the record.
 
-A program that cannot change the record goes on without that. It then stores an unmarked object only where every later
-program would take it for the same class, or refuse it.
+A program that cannot change the record goes on without that, since no class becomes a base by what the record says.
 """
 
 from __future__ import annotations
@@ -12,43 +11,51 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from pynori import limits
-from pynori.api.base_classes import OWN, UNKNOWN, base_class_of, find_unmarked, is_among, refuse_namesake
+from pynori.api.backend import Backend
+from pynori.api.base_classes import OWN, base_class_of, find_unmarked, is_among, refuse_namesake
 from pynori.api.collection_model import CollectionModel, Use
 from pynori.api.hidden_values import with_former_names
 from pynori.api.homes import Homes
 from pynori.api.inline import require_thread
 from pynori.api.mapping.history import has_declared_mark, marks_of
 from pynori.api.mapping.marks import CLASS
-from pynori.api.mapping.relatives import ancestors_of, is_in_union, tag_of
+from pynori.api.mapping.relatives import ancestors_of, tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
-from pynori.api.models import DICTS, ClassModel, Model, model_of
-from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.models import ClassModel, Model, model_of
+from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.values import registered
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.classes import ClassRecord, FormerName, distinct
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
 from pynori.runtime.threadsafe.cache import LruCache
 
-if TYPE_CHECKING:
-    from pynori.api.connected import Connected
+# `has_mark` of `stored_marks.py`, which is built on this module.
+type MarkSearch = Callable[[Any, str, tuple[str, ...] | None], bool]
+
+
+class Handle(Protocol):
+    """The part of `Connected` that this module needs."""
+
+    backend: Backend
 
 
 class Classes:
     """The classes that one handle uses. It does not keep the database open."""
 
-    def __init__(self, database: Connected) -> None:
+    def __init__(self, database: Handle, has_mark: MarkSearch) -> None:
         self._connected = weakref.ref(database)
+        self._has_mark = has_mark
         self._models: LruCache[tuple[str, Model[Any]], CollectionModel[Any]] = LruCache(NAMES_CACHED)
         self._former_names: LruCache[str, tuple[FormerName, ...]] = LruCache(NAMES_CACHED)  # by the folded collection
         self.homes = Homes(self._has_documents)
 
     @property
-    def _database(self) -> Connected:
+    def _database(self) -> Handle:
         if (database := self._connected()) is None:
             raise DatabaseClosed("the database is closed")
         return database
@@ -77,6 +84,12 @@ class Classes:
                 other.reset(base if _is_related(other, base) else None)
         return placed
 
+    def forget(self, *collections: str) -> None:
+        """Have the next calls ask the catalog again, since the records of these collections may have moved."""
+        self._former_names.clear()
+        for model in (model for collection in collections for model in self._models_of(collection)):
+            model.reset(model.declared_base)
+
     def _models_of(self, collection: str) -> list[CollectionModel[Any]]:
         return [model for (name, _), model in self._models.items() if folded(collection) in (name, "")]
 
@@ -96,25 +109,13 @@ class Classes:
         record = with_former_names(record, model, drops_others=use is Use.STORE)
         if use is not Use.STORE:
             return record
-        if len(model.shapes) > 1 or not self._is_base(model, record):
+        if len(model.shapes) > 1 or find_unmarked(model, model.name, record, is_declared=False) != OWN:
             return _with_marks(record, (*(shape.of for shape in model.shapes), *model.subclasses))
         own = base_class_of(model.shapes[0])
         others = (base for base in record.bases if (base.name, base.module) != (own.name, own.module))
         if own not in record.bases and not is_among(model.shapes[0], set(record.former_bases) - {*record.base_names}):
             record = replace(record, bases=(*others, own))
         return _with_marks(record, model.subclasses)
-
-    def _is_base(self, model: CollectionModel[Any], record: ClassRecord) -> bool:
-        """A class with relatives becomes the base of an empty collection, unless that is meant for one of those too."""
-        unmarked = find_unmarked(model, model.name, record, is_declared=False)
-        if unmarked != UNKNOWN or record.bases or record.marks or is_in_union(model.shapes[0].of):
-            return unmarked == OWN
-        relatives = model.relatives()
-        if any(folded(plural(name)) == folded(model.name) for name in relatives):
-            return False
-        if any(is_among(other.shapes[0], relatives) for other in self._models_of(model.name)):
-            return False
-        return not self._has_documents(model.name)
 
     def _refuse_other_base(self, collection: str, base: type, record: ClassRecord) -> None:
         """Raise InvalidArgument if a declaration would relabel the objects of a subclass or a sibling."""
@@ -123,7 +124,7 @@ class Classes:
             return
         ancestors = {mark for shape in ancestors_of(model.shapes) for mark in (shape.of.__name__, *marks_of(shape.of))}
         relabelled = set(record.base_names) & (model.own_names() | model.relatives()) - ancestors
-        if relabelled and self._has_document(collection, mark=None):
+        if relabelled and self._has_mark(self._database, collection, None):
             name = min(relabelled)
             raise InvalidArgument(
                 f"the documents without a mark in '{collection}' are objects of {name}, so base cannot be "
@@ -137,7 +138,7 @@ class Classes:
         record = self._look_up(model.name)
         if is_among(shape, (*record.marks, *record.base_names)):
             return
-        if not self._is_declared(model, shape) and not self._has_document(model.name, marks_of(kind)):
+        if not self._is_declared(model, shape) and not self._has_mark(self._database, model.name, marks_of(kind)):
             raise InvalidArgument(
                 f"'{model.name}' does not have the subclass {kind.__name__}, whose further fields would be stored too. "
                 f"Convert the object or, to keep them, pass subclasses=[{kind.__name__}] to db.collection()."
@@ -195,15 +196,6 @@ class Classes:
     def _has_documents(self, collection: str) -> bool:
         counts = self._database.backend.collections()
         return any(count for name, count in counts.items() if folded(name) == folded(collection))
-
-    def _has_document(self, collection: str, mark: tuple[str, ...] | None) -> bool:
-        """Return whether a document has one of some marks or, for None, has no mark."""
-        from pynori.api.collection import Collection
-
-        documents: Collection[Any] = Collection(self._database, collection, DICTS)
-        field = documents.fields[CLASS]
-        condition = field == None if mark is None else field.is_in(mark)  # noqa: E711
-        return documents.where(condition).first() is not None
 
 
 def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:

@@ -148,9 +148,7 @@ class Collection[T]:
         return stored is not None and not self.documents.is_of_relative(stored)
 
     def __len__(self) -> int:
-        if self.model.is_partial:
-            return self.where().count()
-        if self._database.is_in_transaction():
+        if self._database.is_in_transaction() or self.model.is_partial:
             return self.count()
         self._database.guard_scan(self.name)
         counts = self._database.backend.whole_counts(self.name)
@@ -192,6 +190,8 @@ class Collection[T]:
 
     def count(self, condition: str = "", /, **parameters: Any) -> int:
         """Return the number of documents that match an RQL condition. The arguments are those of `query`."""
+        if self.model.is_partial:
+            return (self.where(condition, **parameters) if condition else self.where()).count()
         return self.documents.query(queries.over(self.name, condition), parameters, 0).total
 
     @cached_property
@@ -272,7 +272,7 @@ class Collection[T]:
         return Watch(self._database, self.name, self.model, since, timeout)
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return self.query().__arrow_c_stream__(requested_schema)
+        return (self.where() if self.model.is_partial else self.query()).__arrow_c_stream__(requested_schema)
 
     def _repr_html_(self) -> str:
         return self.documents.query(queries.over(self.name, ""), {}, limits.TABLE_ROWS_SHOWN)._repr_html_()
@@ -415,7 +415,8 @@ class Collection[T]:
         new_id = ""
         # The writer would also replace an owner whose key is not an integer, and leave the object without its number.
         needs_number = key is None and self.model.numbers_ids
-        if self._database.backend.has_one_writer and not running_transactions.get() and not needs_number:
+        needs_owner = needs_number or self.model.is_partial  # Nor does it know the class of the owner.
+        if self._database.backend.has_one_writer and not running_transactions.get() and not needs_owner:
             new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
                 return id
@@ -847,6 +848,11 @@ def collection_of(
     frameworks.refuse_to_encode(Collection)
     trace_if_wanted()
     return made
+
+
+def home_of(database: Connected, kind: Any) -> Collection[Any]:
+    """Return the collection of a name or of a class alone. Raises InvalidArgument if several are possible."""
+    return collection_of(database, kind, None if isinstance(kind, str) else database.classes.homes.name_of(kind))
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 
-from pynori.api.base_classes import OWN, UNKNOWN, Unmarked, find_unmarked
+from pynori.api.base_classes import OWN, UNKNOWN, Unmarked, find_unmarked, note_recorded_union
 from pynori.api.document import Members, members_of
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS, mark_to_store
@@ -20,12 +20,9 @@ from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import ClassModel, model_of
 from pynori.api.records import Stored
 from pynori.api.values import to_json
-from pynori.documents.classes import distinct
+from pynori.documents.classes import ClassRecord, distinct
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.threadsafe.locking import Locked
-
-if TYPE_CHECKING:
-    from pynori.api.classes import Classes
 
 
 class Use(IntEnum):
@@ -37,16 +34,23 @@ class Use(IntEnum):
     STORE = 3  # new objects
 
 
+class Recorder(Protocol):
+    """The part of `Classes` that a model needs."""
+
+    def record_use(self, model: CollectionModel[Any], use: Use) -> ClassRecord: ...
+    def admit(self, model: CollectionModel[Any], kind: type) -> None: ...
+
+
 class CollectionModel[T](ClassModel[T], Locked):
     """Any thread may use it. Threads that make its first calls at the same time each ask the catalog."""
 
-    def __init__(self, plain: ClassModel[T], name: str, classes: Classes) -> None:
+    def __init__(self, plain: ClassModel[T], name: str, recorder: Recorder) -> None:
         vars(self).update(vars(plain))
         Locked.__init__(self)  # The lock guards changes, and is not held during a request.
         self.name = name
         self.is_named = False
         self._plain = plain
-        self._recorder = classes
+        self._recorder = recorder
         self._admitted = frozenset(self._classes)  # the classes whose objects it may store
         self.reset(None)
 
@@ -64,6 +68,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             self.declared_base = declared_base
             self._unmarked = UNKNOWN
+            self._has_marked_relatives = False  # according to the record
             self._use = Use.NONE  # for which `_unmarked` was looked up
             self._reads_whole = None
             # This keeps `usual_text` from its fast path until `members` has been called.
@@ -80,9 +85,11 @@ class CollectionModel[T](ClassModel[T], Locked):
 
     def _look_up(self, use: Use) -> None:
         record = self._recorder.record_use(self, use)
+        note_recorded_union(self._plain, record)
         unmarked = find_unmarked(self, self.name, record, is_declared=self.declared_base is not None)
         with self._lock:
             if use >= self._use:
+                self._has_marked_relatives = not self.relatives().isdisjoint(record.marks)
                 self._unmarked = unmarked
                 self._use = use
                 self._reads_whole = self._plain._reads_whole if unmarked == OWN else None
@@ -101,6 +108,14 @@ class CollectionModel[T](ClassModel[T], Locked):
     def owns_unmarked(self) -> bool:
         self.prepare()
         return self._unmarked.is_own
+
+    @property
+    def is_partial(self) -> bool:
+        return len(self.shapes) == 1 and (not self.owns_unmarked or self._has_marked_relatives)
+
+    @property
+    def is_prepared(self) -> bool:
+        return self._use is not Use.NONE and self._unmarked != UNKNOWN
 
     # ---- reads
 
@@ -139,7 +154,8 @@ class CollectionModel[T](ClassModel[T], Locked):
 
     @property
     def _advice(self) -> str:
-        return f"the class of the unmarked documents: db.collection({self._title}, {self.name!r}, base=...)."
+        call = f"db.collection({self._title}, {self.name!r}, base=...)"
+        return f"the class of the unmarked documents: {call}. For a view of them, use Results.of()."
 
     def _other_class_name(self, stored: Stored) -> str | None:
         """Raises DocumentDoesNotFit for an unmarked document whose class is unknown."""

@@ -19,7 +19,7 @@ from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.catalog import Declarations, declare, list_declarations, remove_declaration
 from pynori.api.closing import Closing
-from pynori.api.collection import Collection, IndexedFields, UniqueFields, collection_of
+from pynori.api.collection import Collection, IndexedFields, UniqueFields, collection_of, home_of
 from pynori.api.connected import Connected, running_transactions
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -30,6 +30,7 @@ from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.shield import shielded
 from pynori.api.snapshot import Scan, Snapshot
+from pynori.api.stored_marks import has_mark
 from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.api.write_order import ordered
@@ -73,7 +74,7 @@ class Database(Closing):
     read: Callable[[str], Stored | None]
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        self._use(Connected(backend, options, declare))
+        self._use(Connected(backend, options, declare, has_mark))
 
     def _use(self, connected: Connected) -> None:
         trace_if_wanted()
@@ -274,7 +275,7 @@ class Database(Closing):
             timeout: Stop after this many seconds without a change. `None` waits forever.
         """
         if collection is not None:
-            return self.collection(collection).watch(since=since, timeout=timeout)
+            return home_of(self.connected, collection).watch(since=since, timeout=timeout)
         return Watch(self.connected, None, DICTS, since, timeout)
 
     @overload
@@ -367,7 +368,7 @@ class Database(Closing):
             check_unfiltered(self.connected, name)
             set_consumers(self.connected, name, consumer_names)
             return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
-        collection = source if isinstance(source, Collection) else self.collection(source)
+        collection = source if isinstance(source, Collection) else home_of(self.connected, source)
         text, accepts = divided_condition(collection.documents, condition)
         subscription = Subscription(
             self.connected, name, collection.model, batch_size, strategy, timeout, accepts, text

@@ -66,8 +66,13 @@ class Model[T]:
 
     @property
     def is_partial(self) -> bool:
-        """Whether the class stands for only some documents of its collection, whose base class is another one."""
-        return len(self.shapes) == 1 and not self.owns_unmarked
+        """Whether the class stands for only some documents of its collection, or may do so."""
+        return False
+
+    @property
+    def is_prepared(self) -> bool:
+        """Whether it can read a document without a request for the catalog."""
+        return True
 
     def read(self, stored: Stored) -> T:
         """Return the object for a stored document. Raises DocumentDoesNotFit."""

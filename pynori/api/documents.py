@@ -446,7 +446,7 @@ class Documents[T]:
             refuse_hiding(self.database.classes.former_names(collection), id, before, after)
 
     def require_own_class(self, key: Key) -> None:
-        """Raise DocumentDoesNotFit before the deletion of a document that belongs to a relative of the class."""
+        """Raise DocumentDoesNotFit before a write removes a document that belongs to a relative of the class."""
         self.model.prepare(writes=True)
         stored = self.find(key, is_latest=True) if self.model.is_partial else None
         if stored is not None and self.is_of_relative(stored):

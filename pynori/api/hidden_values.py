@@ -64,25 +64,24 @@ def _fields_of(kind: Any) -> list[FieldShape]:
 
 
 def refuse_hiding(former_names: Sequence[FormerName], id: str, before: bytes, after: bytes) -> None:
-    """Raise InvalidArgument if a change of a document adds a field beside another value under its former name."""
+    """Raise InvalidArgument if a change of a document gives it a field under both its current and a former name."""
     if not former_names:
         return
     old_document, new_document = decode(before), decode(after)
     for former in former_names:
-        *outer, name = former.path
-        old_holders, new_holders = (list(_holders(document, outer)) for document in (old_document, new_document))
-        was_read_from_it = any(former.name in holder and name not in holder for holder in old_holders)
-        if was_read_from_it and _count_hidden(new_holders, former) > _count_hidden(old_holders, former):
-            old_path, new_path = ".".join((*outer, former.name)), ".".join(former.path)
+        if _count_doubles(new_document, former) > _count_doubles(old_document, former):
+            old_path, new_path = ".".join((*former.path[:-1], former.name)), ".".join(former.path)
             raise InvalidArgument(
-                f"document '{id}' has '{old_path}', a former name of '{new_path}', and this change would hide its "
-                f"value. Change it through the class, or first migrate with Rename({old_path!r}, {new_path!r})."
+                f"this change would give document '{id}' both '{new_path}' and its former name '{old_path}', which "
+                "hides a value. Change it through the class, or first migrate with "
+                f"Rename({old_path!r}, {new_path!r})."
             )
 
 
-def _count_hidden(holders: Sequence[dict[str, Any]], former: FormerName) -> int:
-    name = former.path[-1]
-    return sum(name in holder and holder.get(former.name) not in (None, holder[name]) for holder in holders)
+def _count_doubles(document: Any, former: FormerName) -> int:
+    """Return the number of objects that have both names of a field."""
+    holders = _holders(document, former.path[:-1])
+    return sum(former.path[-1] in holder and holder.get(former.name) is not None for holder in holders)
 
 
 def _holders(value: Any, path: Sequence[str]) -> Iterator[dict[str, Any]]:

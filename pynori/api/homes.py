@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from pynori.api.inline import require_thread
 from pynori.api.models import Model, model_of
 from pynori.api.names import folded
 from pynori.documents.numbers import id_prefix
@@ -60,6 +61,7 @@ class Homes(Locked):
     def _is_unused(self, default: str) -> bool:
         """A program may open only an archive by name, and fill the default collection through sessions."""
         if default not in self._unused_defaults:
+            require_thread()
             if self._has_documents is not None and self._has_documents(default):
                 return False
             with self._lock:

@@ -250,7 +250,7 @@ class ClassModel(Model[T]):
         if self.is_foreign(stored):
             return True
         mark = self._other_class_name(stored)
-        return mark is not None and relatives.has_class_named(mark, self.shapes[0].of)
+        return mark is not None and relatives.class_named(mark, self.shapes[0].of) is not None
 
     def unknown_mark(self, stored: Stored) -> str | None:
         mark = self._other_class_name(stored)

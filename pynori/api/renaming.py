@@ -57,7 +57,10 @@ def rename(documents: Documents[Any], new_name: str, *, merge: bool, full_ids: b
         )
     database.declare(documents.name, new_name)
     order = Order(_new_id(), documents.name, new_name, bool(merge), bool(full_ids), database.options.allow_partial)
-    return _carry_out(database.backend, order)
+    try:
+        return _carry_out(database.backend, order)
+    finally:
+        database.classes.forget(documents.name, new_name)
 
 
 def _new_id() -> str:

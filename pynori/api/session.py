@@ -25,7 +25,7 @@ import msgspec
 from pynori import limits
 from pynori.api import frameworks, queries
 from pynori.api.backend import Command, Load, Query, Question, pause_ms
-from pynori.api.collection import Collection, collection_of, several
+from pynori.api.collection import Collection, collection_of, home_of, several
 from pynori.api.computed import Computed
 from pynori.api.connected import Connected, note_version, running_transactions
 from pynori.api.deferred_updates import DeferredUpdates, Update
@@ -230,10 +230,7 @@ class Session:
         return value
 
     def _collection(self, kind: Kind) -> Documents[Any]:
-        if isinstance(kind, Collection):
-            return kind.documents
-        name = None if isinstance(kind, str) else self._database.classes.homes.name_of(kind)
-        return collection_of(self._database, kind, name).documents
+        return (kind if isinstance(kind, Collection) else home_of(self._database, kind)).documents
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         """Queue a load of the keys that the session does not know yet, and return a function that gives all their

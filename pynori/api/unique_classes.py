@@ -114,8 +114,9 @@ def changes_case(root: FieldPath, names: Path) -> bool:
         holders = [
             shape for _, field in fields for shape in map(shapes.shape_of, shapes.options_of(field.kind)) if shape
         ]
-    results = ((sample, _read_sample(*field, sample)) for field in fields for sample in _MIXED_CASE_SAMPLES)
-    return any(isinstance(result, str) and result in (to_lower(sample), to_upper(sample)) for sample, result in results)
+    results = [(sample, _read_sample(*field, sample)) for field in fields for sample in _MIXED_CASE_SAMPLES]
+    changes = [result in (to_lower(sample), to_upper(sample)) for sample, result in results if isinstance(result, str)]
+    return bool(changes) and all(changes)
 
 
 def _read_sample(shape: Shape, field: FieldShape, sample: str) -> Any:

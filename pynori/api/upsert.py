@@ -182,6 +182,7 @@ class Upsert:
     def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
         """Write the value over the owner, whose members are `theirs`, if that still has the given version."""
         model = self._documents.model
+        self._documents.require_own_class(id)
         members = dict(self._members)
         if self._lacks_number:  # An attempt to create a document may have left the number of another id here.
             members.pop(model.id_fields()[1], None)

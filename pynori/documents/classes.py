@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Annotated
 
 import msgspec
 
@@ -22,7 +23,8 @@ class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True
 class FormerName(msgspec.Struct, frozen=True, rename="pascal"):
     """Says that a class reads the field at `path` from `name` in an object that lacks it."""
 
-    path: Path  # A list on the way stands for its items, and "*" for the keys of a mapping.
+    # A list on the way stands for its items, and "*" for the keys of a mapping.
+    path: Annotated[Path, msgspec.Meta(min_length=1)]
     name: str
 
 

@@ -5,6 +5,7 @@ import pickle
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, make_dataclass
 
+import polars
 import pydantic
 import pytest
 
@@ -50,6 +51,11 @@ class Debit:
 
 
 @dataclass
+class Poll:
+    votes: int = 0
+
+
+@dataclass
 class Post:
     author: int
 
@@ -62,7 +68,9 @@ def test_a_subclass_leaves_the_objects_of_its_base_alone(db, base, subclass):
     for call in (admins.get, admins.delete, lambda key: admins.update(key, name="x")):
         with pytest.raises(DocumentDoesNotFit, match=f"its class is {base.__name__}"):
             call(ada)
-    assert (len(admins), list(admins), ada in admins, root in admins) == (1, [subclass(name="root")], False, True)
+    assert (len(admins), admins.count()) == (1, 1) and admins.count("name = 'ada'") == 0
+    assert polars.DataFrame(admins)["name"].to_list() == ["root"]
+    assert (list(admins), ada in admins, root in admins) == ([subclass(name="root")], False, True)
     assert admins.where().count() == admins.where().update(name="su") == 1
     assert admins.where(admins.fields.name == "ada").delete() == 0
     assert admins.where().all().ids == [root]
@@ -88,9 +96,10 @@ def test_another_program_learns_the_base_from_the_folder(tmp_path):
         assert len(db) == 1
 
 
-def test_a_base_that_comes_second_marks_its_own_objects(url):
+def test_the_order_of_the_first_writes_does_not_choose_the_base(url):
     with pynori.open(url) as first, pynori.open(url) as second:
         admins, users = first.collection(Admin, "People"), second.collection(User, "People")
+        assert not list(users)
         keys = [admins.put(Admin("root")), users.put(User("ada"))]
         assert users.get_many(keys) == [Admin("root"), User("ada")]
         assert admins.where().all() == [Admin("root")]
@@ -112,13 +121,13 @@ def test_an_old_shared_collection_asks_for_one_declaration(tmp_path, name):
 
 @pytest.mark.parametrize("relative", [Guest, User])
 def test_a_sibling_or_a_superclass_is_refused_until_the_base_is_declared(memory, relative):
-    memory.collection(Admin, "People").put(Admin("root"))
+    memory.collection(Admin).put(Admin("root"))
     with pytest.raises(DocumentDoesNotFit, match="base="):
-        memory.collection(relative, "People").where().delete()
+        memory.collection(relative, "Admins").where().delete()
     with pytest.raises(InvalidArgument, match="are objects of Admin"):
-        memory.collection(relative, "People", base=relative).where().delete()
+        memory.collection(relative, "Admins", base=relative).where().delete()
     expected = [Admin("root")] if relative is User else []
-    assert memory.collection(relative, "People", base=Admin).where().all() == expected
+    assert memory.collection(relative, "Admins", base=Admin).where().all() == expected
     with pytest.raises(InvalidArgument, match="relative"):
         memory.collection(Guest, "People", base=Post)
 
@@ -280,6 +289,52 @@ def test_two_classes_that_have_stored_without_a_mark_are_not_guessed_apart(memor
         key = memory.collection(make_dataclass(name, [("cents", int)]), "Entries").put({"cents": 1})
     with pytest.raises(DocumentDoesNotFit, match="base="):
         memory.collection(Credit | Debit, "Entries").get(key)
+
+
+def test_a_base_class_leaves_the_marked_objects_of_its_siblings_alone(memory):
+    key = memory.collection(Guest, "Admins").put(Guest("bob"))
+    admins = memory.collection(Admin)
+    admins.put(Admin("root"))
+    assert (len(admins), list(admins)) == (1, [Admin("root")])
+    with pytest.raises(DocumentDoesNotFit):
+        admins.delete(key)
+
+
+def test_an_upsert_does_not_replace_the_object_of_a_sibling(db):
+    admins, guests = db.collection(Admin, "Users", unique=["name"]), db.collection(Guest, "Users")
+    admins.put(Admin("ada", 9))
+    with pytest.raises(DocumentDoesNotFit):
+        guests.upsert(Guest("ada"), on="name")
+    admins.upsert(Admin("ada", 2), on="name")
+    assert list(admins) == [Admin("ada", 2)]
+
+
+def test_a_later_run_knows_that_two_classes_share_a_collection(memory):
+    earlier = [
+        make_dataclass(name, [(field, int)], module=__name__) for name, field in (("Post", "author"), ("Poll", "votes"))
+    ]
+    memory.collection(earlier[0] | earlier[1], "Posts").put_many([earlier[0](1), earlier[1](2)])
+    assert memory.collection(Poll, "Posts").where().delete() == 1
+    assert list(memory.collection(Post)) == [Post(1)]
+
+
+def test_a_handle_learns_the_classes_of_a_collection_that_it_has_renamed(memory):
+    memory.collection(Admin).put(Admin("root"))
+    memory.collection(User, "People").put(User("ada"))
+    memory.collection("Admins").rename("Former")
+    memory.collection("People").rename("Admins")
+    assert memory.collection(Admin).where().delete() == 0
+
+
+def test_a_put_through_another_class_leaves_a_default_collection_to_its_own(memory):
+    key = memory.collection("Admins").put({"name": "root"})
+    memory.collection(make_dataclass("Row", [("name", str)]), "Admins").put({"name": "su"})
+    assert memory.collection(Admin)[key] == Admin("root")
+
+
+def test_a_subscription_follows_the_collection_that_was_opened(memory):
+    memory.collection(Post, "Drafts").put(Post(1))
+    assert [post for batch in memory.subscribe("drafts", Post, timeout=0) for post in batch] == [Post(1)]
 
 
 def test_an_undeclared_subclass_is_not_stored_with_its_further_fields(db):

@@ -37,6 +37,7 @@ def in_session(db, pages):
 
 WRITES = {
     "increment": lambda db, pages: pages.increment(1, hits=1),
+    "equal amount": lambda db, pages: pages.increment(1, hits=10),
     "function": lambda db, pages: pages.update(1, set_default),
     "by id": lambda db, pages: db.update("pages/1", set_default),
     "computed": lambda db, pages: pages.where().update(hits=pages.fields.visits + 1),
@@ -52,7 +53,7 @@ def test_a_dict_does_not_hide_a_former_value(db, write):
     pages = db.collection("Pages")
     pages.put(OLD, id=1)
     typed = db.collection(Page)
-    with pytest.raises(InvalidArgument, match="a former name of"):
+    with pytest.raises(InvalidArgument, match="its former name"):
         write(db, pages)
     assert pages[1] == OLD
     assert typed.increment(1, hits=1).hits == 11

@@ -163,6 +163,12 @@ def test_a_rule_is_refused_if_the_class_changes_the_case_of_only_some_of_its_fie
     memory.collection(kind, unique=[pynori.Unique("name", "team", ignore_case=True)])
 
 
+def test_a_validator_that_lowers_only_some_values_leaves_the_rule_case_sensitive(memory):
+    lower_addresses = pydantic.AfterValidator(lambda text: text.lower() if "@" in text else text)
+    login = pydantic.create_model("Login", v=(Annotated[str, lower_addresses], ...))
+    assert len(memory.collection(login, unique=["v"]).put_many([login(v="aB"), login(v="Ab")])) == 2
+
+
 def test_a_validator_that_keeps_the_case_allows_a_case_sensitive_rule(memory):
     code = pydantic.create_model("Code", v=(Annotated[str, pydantic.AfterValidator(str.strip)], ...))
     assert len(memory.collection(code, unique=["v"]).put_many([code(v="a"), code(v="A")])) == 2

@@ -17,7 +17,7 @@ from typing import Any
 
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.relatives import has_class_named, is_view_of, relatives_of
+from pynori.api.mapping.relatives import class_named, is_view_of, relatives_of
 from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
 
 CLASS = "@class"
@@ -151,7 +151,7 @@ def _view_for(declared: Sequence[Shape], mark: str) -> Shape:
 
 @lru_cache(CLASSES_CACHED)
 def _warn_if_unknown(shape: Shape, mark: str) -> None:
-    if not has_class_named(mark, shape.of):
+    if class_named(mark, shape.of) is None:
         message = (
             f"an object of the unknown class {mark!r} is read as {shape.of.__name__}. Change it with update(), since "
             "put() would drop its mark and its other fields."

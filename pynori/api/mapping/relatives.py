@@ -47,8 +47,8 @@ def note_unions_beside(member: type) -> None:
                 note_union(list(filter(None, map(_shape_or_none, classes))))
 
 
-def has_class_named(name: str, near: type) -> bool:
-    """Whether the main module, or the package of a class, has a class with this mark that is not one of its bases."""
+def class_named(name: str, near: type) -> type | None:
+    """Return a class with this mark from the main module or from the package of a class, except its bases."""
     package = near.__module__.partition(".")[0]
     class_names = {name, *(kind.__name__ for kind in marked_classes.members() if name in marks_of(kind))}
     for module in list(sys.modules):
@@ -56,9 +56,10 @@ def has_class_named(name: str, near: type) -> bool:
             classes: Iterable[Any] = (
                 value for value in map(_names_in(module).get, class_names) if issubclass(type(value), type)
             )
-            if any(name in marks_of(kind) and kind not in near.__mro__ for kind in classes):
-                return True
-    return False
+            named: list[type] = [kind for kind in classes if name in marks_of(kind) and kind not in near.__mro__]
+            if named:
+                return named[0]
+    return None
 
 
 def _names_in(module: str) -> dict[str, Any]:

@@ -26,20 +26,24 @@ _MISSING = msgspec.Raw(b"null")
 
 class Include(NamedTuple):
     path: FieldPath
-    prefix: str  # The prefix that completes a key, or "" if it is not known.
+    kind: type[Any] | None  # the class whose collection completes a key, if it is known
 
-    def ids_in(self, record: Any) -> Iterator[str]:
+    def ids_in(self, record: Any, prefix: str) -> Iterator[str]:
         """Yield the ids that an object refers to. A key gives all ids that it may name."""
         for key in items_of(self.path.values_of(record)):
             if isinstance(key, str | int | UUID) and 0 < len(str(key).encode()) <= limits.ID_SIZE_BYTES_MAX:
-                yield from ids_for(self.prefix, key) if self.prefix else [str(key)]
+                yield from ids_for(prefix, key) if prefix else [str(key)]
 
 
 def included_for(
     matching: Matching[Any], rows: Iterable[Row[Any]], includes: Sequence[Include]
 ) -> dict[str, msgspec.Raw]:
     """Return the JSON of the documents that some rows refer to, by id. It is null for one that does not exist."""
-    wanted = {folded(id): id for row in rows for include in includes for id in include.ids_in(row.record)}
+    homes = matching.documents.database.classes.homes
+    prefixed = [(include, "" if include.kind is None else homes.prefix_of(include.kind)) for include in includes]
+    wanted = {
+        folded(id): id for row in rows for include, prefix in prefixed for id in include.ids_in(row.record, prefix)
+    }
     texts = {folded(id): text for id, text in matching.included.items()}
     if ids_to_load := [id for key, id in wanted.items() if key not in texts]:
         answer = matching.documents_by_id(ids_to_load)

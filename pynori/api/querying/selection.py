@@ -34,6 +34,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.edit_types import type_of
 from pynori.api.mapping import shapes
+from pynori.api.models import model_of
 from pynori.api.names import folded, quoted
 from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Avg, Grouping, Max, Min, Sum
@@ -192,8 +193,9 @@ class Selection[T]:
 
         `Results.related` returns them. In a session, so does `get`, without a request. `of` is the class of keys.
         """
-        prefix = "" if of is None else self._documents.database.classes.homes.prefix_of(of)
-        includes = (Include(self._path(field), prefix) for field in fields)
+        if of is not None:
+            model_of(of)  # This refuses what is not a class. Finding its collection may take a request.
+        includes = (Include(self._path(field), of) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
 
     def skip_invalid(self) -> Selection[T]:
