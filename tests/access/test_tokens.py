@@ -392,3 +392,14 @@ def test_a_client_sends_no_token_without_tls(node: Node) -> None:
 def test_unsafe_settings_are_refused(arguments: str, complaint: str) -> None:
     with pytest.raises(errors.BadSetting, match=complaint):
         load(arguments.split(), {}, search=False)
+
+
+def test_a_read_only_token_exports_json_lines(node: Node) -> None:
+    environment = {
+        "PYNORI_CLIENT_TOKEN": node.bearer(own="Read").token,
+        "PYNORI_CLIENT_AUTHORITY": str(node.certificates.authority_path),
+        "PYNORI_URL": node.url,
+    }
+    exported = CliRunner().invoke(cli, ["export", "--database", "own"], env=environment)
+    assert exported.exit_code == 0, exported.output
+    assert '"Place":"own"' in exported.stdout

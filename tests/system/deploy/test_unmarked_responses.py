@@ -22,6 +22,7 @@ pytestmark = needs("nginx")
 DUMP = b'{"BuildVersion":72000,"Docs":[{"Total":1.5}]}'
 LINE = b'{"Total":1.5,"@metadata":{"@id":"orders/1"}}\n'
 RESULTS = b'{"Results":[%b],"Includes":{},"IsStale":false}' % LINE
+NO_ROUTE = b'{"Type":"Raven.Client.Exceptions.Routing.RouteNotFoundException","Message":"There is no handler for path"}'
 
 
 class OldServer(BaseHTTPRequestHandler):
@@ -31,8 +32,9 @@ class OldServer(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        body = self.server.bodies[self.path.partition("?")[0].rpartition("/")[2]]
-        head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n"
+        body = self.server.bodies.get(self.path.partition("?")[0].rpartition("/")[2], NO_ROUTE)
+        status = b"400 Bad Request" if body is NO_ROUTE else b"200 OK"
+        head = b"HTTP/1.1 %b\r\nContent-Type: application/json\r\nConnection: close\r\n" % status
         if self.request_version == "HTTP/1.1":
             self.wfile.write(head + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
         else:
@@ -52,6 +54,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ThreadingHTTPSe
             "topology": b'{"Nodes":[%b],"Etag":1,"NodeTag":"A"}' % node,
             "client": b'{"Etag":1,"Configuration":null}',
             "stats": b'{"CountOfAttachments":1,"DatabaseChangeVector":""}',
+            "config": b"null",  # Neither expiration nor schemas are configured.
+            "indexes": b'{"Results":[]}',
             "next-operation-id": b'{"Id":1}',
             "state": b'{"Status":"Completed","Result":{}}',
         }
