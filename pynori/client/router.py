@@ -50,6 +50,7 @@ from pynori.errors import (
     DatabaseClosed,
     DatabaseDisabled,
     DatabaseDoesNotExist,
+    DocumentLocked,
     Forbidden,
     OutcomeNotKnown,
     Overloaded,
@@ -199,7 +200,7 @@ class Router:
                 in_doubt.append(reasons[-1])
         if mismatch is not None:
             raise mismatch
-        if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
+        if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | DocumentLocked | Overloaded):
             raise refusal
         raise not_reachable(
             self._name,

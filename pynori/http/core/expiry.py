@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Final, Protocol
 
@@ -11,6 +12,7 @@ import msgspec
 from pynori_core.documents import StoredDocument
 
 from pynori.documents.database import Database
+from pynori.documents.edits import Edit
 from pynori.documents.expiry import Meets
 from pynori.errors import PynoriError
 from pynori.http.core.read_fields import GUARDED_READ, READ_CONSISTENCY, SETTLED
@@ -20,12 +22,14 @@ from pynori.text.filters import lower
 GUARDED_START: Final = b'{"Commands":[{"Type":"Guards"'
 PRECEDENCE: Final = re.compile(rb'"Precedence":"([\w-]{1,100})"')
 _COMMANDS_BY_ID: Final = ("PUT", "DELETE")
+_CHECK_COMMAND: Final = "BatchTrackChanges"
 
 
 class _Command(msgspec.Struct, rename="pascal"):
     type: str
-    id: str
+    id: str = ""
     id_prefixed: bool = False
+    tracked_entities: dict[str, str | None] = {}  # the change vectors that a check expects, by id
 
 
 class _Save(msgspec.Struct, rename="pascal"):
@@ -70,19 +74,31 @@ def documents_met_by(request: Asking, database: Database) -> Meets:
 
 
 def _named_ids(request: Asking, database: Database) -> set[str] | None:
-    """Return the lower-case ids of a plain load, put or deletion, or None if the request may meet any document."""
+    """Return the lower-case ids of a load, put, update or deletion by id, or None if it may meet any document."""
     if request.method != "GET" and database.unique_rules:
         return None
     if request.method in ("GET", "PUT", "DELETE") and request.path.endswith("/docs") and request.query.keys() == {"id"}:
         return set(map(lower, request.texts("id")))
-    if request.path.endswith("/bulk_docs"):
-        try:
-            commands = msgspec.json.decode(request.body, type=_Save).commands
-        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
-            return None
-        if all(command.type in _COMMANDS_BY_ID and not command.id_prefixed for command in commands):
-            return {lower(command.id) for command in commands}
+    with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        if request.path.endswith("/bulk_docs"):
+            return _ids_of_commands(msgspec.json.decode(request.body, type=_Save).commands)
+        if request.path.endswith("/bulk_docs/edit"):
+            edit = msgspec.json.decode(request.body, type=Edit)
+            return None if edit.find or edit.is_claim else set(map(lower, edit.ids))
     return None
+
+
+def _ids_of_commands(commands: list[_Command]) -> set[str] | None:
+    """Return the lower-case ids that a batch puts, deletes or checks, or None if it does anything else."""
+    ids: set[str] = set()
+    for command in commands:
+        if command.type == _CHECK_COMMAND:
+            ids.update(map(lower, command.tracked_entities))
+        elif command.type in _COMMANDS_BY_ID and not command.id_prefixed:
+            ids.add(lower(command.id))
+        else:
+            return None
+    return ids
 
 
 def _may_expire(database: Database, id: str) -> bool:

@@ -11,7 +11,15 @@ from pynori.http.core.request import Route, StrongRule
 from pynori.http.strong import rotation, rules, shards, value_reads
 
 _DATABASE_PATH: Final = "/databases/{db}"
-_WITHOUT_DOCUMENTS: Final = ("/stats", "/indexes", "/hilo", "/bulk_docs/outcome")
+# The routes under these paths do not wait for the deletion of expired documents. They keep their rules.
+_WITHOUT_DOCUMENTS: Final = (
+    "/bulk_docs/outcome",
+    "/catalog",
+    "/collections/operations/unfinished",
+    "/hilo",
+    "/indexes",
+    "/stats",
+)
 
 # These are about one node, or are needed to repair a database, so they work in a minority. So do all routes that do not
 # load their database.
