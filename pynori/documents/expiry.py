@@ -98,6 +98,10 @@ class Expiry:
         ticks = self._schedule.first_ticks(self.is_configured)
         return None if ticks == NEVER_DUE else max(0, ticks - wire_ticks(clock.now())) // _TICKS_PER_MS
 
+    def is_obstacle(self, head: StoredDocument) -> bool:
+        """Return whether the deletion of this version has failed before, because it was locked or too large."""
+        return self._obstacles.get(head.change_vector) is not None
+
     async def settle(
         self, now: datetime, deleter: Deleter, spares: Spares = spares_none, meets: Meets = meets_any
     ) -> None:
@@ -107,7 +111,7 @@ class Expiry:
         """
 
         def is_spared(head: StoredDocument) -> bool:
-            return spares(head) or (self._obstacles.get(head.change_vector) is not None and not meets(head))
+            return spares(head) or (self.is_obstacle(head) and not meets(head))
 
         try:
             await self._delete_due(now, _Pass(deleter, is_spared, meets), self.is_configured, sys.maxsize)

@@ -11,19 +11,22 @@ import asyncio
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
 from pynori_core.base import EngineError
-from pynori_core.documents import StoredDocument
+from pynori_core.documents import Batch, StoredDocument
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.expiry import Meets, Spares, meets_any, spares_none
+from pynori.documents.expiry import Deleter, Meets, Spares, meets_any
+from pynori.documents.locks import Lock
 from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule, deleter_of
-from pynori.errors import InvalidArgument, PynoriError, Unavailable, from_engine
+from pynori.errors import InvalidArgument, PynoriError, Unavailable, from_engine, with_our_errors
 from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
+from pynori.runtime.scheduling.shielding import shield
 from pynori.runtime.time.clock_watch import NOT_COMPARED, ClockWatch
 
 DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
@@ -56,6 +59,8 @@ class TimeRules(Part):
         self._sweeps: list[Task] = []  # of the enabled rules
         self._has_seen_ttl = False
         self._settling = asyncio.Lock()  # One call deletes for all that wait.
+        # The running attempts to delete documents that are locked or too large, by those documents' change vectors.
+        self._attempts: dict[frozenset[str], asyncio.Task[None]] = {}
         database.listen(self._look_for_ttl)
         database.settle_expiry = self._settle_if_due
 
@@ -104,8 +109,48 @@ class TimeRules(Part):
         if spares is not None:
             await self._database.expiry.settle(now, deleter, spares, meets)
             return
+        if obstacles := await self._settle_except_obstacles(now, deleter, meets):
+            await shield(self._join_attempt(obstacles, now, deleter))
+            # The holder of a lock may have written another version, which has expired too.
+            await self._database.expiry.settle(now, deleter, lambda head: not meets(head), meets)
+
+    async def _settle_except_obstacles(self, now: datetime, deleter: Deleter, meets: Meets) -> frozenset[str]:
+        """Delete what nothing holds back, and return the change vectors of the other documents that the call meets."""
+        met_obstacles: set[str] = set()
+
+        def spares(head: StoredDocument) -> bool:
+            is_obstacle = self._database.expiry.is_obstacle(head) or self._is_locked(head)
+            if is_obstacle and meets(head):
+                met_obstacles.add(head.change_vector)
+            return is_obstacle
+
         async with self._settling:
-            await self._database.expiry.settle(now, deleter, spares_none, meets)
+            await self._database.expiry.settle(now, deleter, spares, meets)
+        return frozenset(met_obstacles)
+
+    @with_our_errors
+    def _is_locked(self, head: StoredDocument) -> bool:
+        if not self._database.locks:
+            return False
+        deletion = Batch()
+        deletion.delete(head.id)
+        return self._database.locks.blocker_of(Lock(deletion)) is not None
+
+    def _join_attempt(self, obstacles: frozenset[str], now: datetime, deleter: Deleter) -> asyncio.Task[None]:
+        """Return the task that tries to delete the versions with these change vectors. Start it unless it runs."""
+
+        def spares(head: StoredDocument) -> bool:
+            return head.change_vector not in obstacles
+
+        def forget(attempt: asyncio.Task[None]) -> None:
+            del self._attempts[obstacles]
+            if not attempt.cancelled():
+                attempt.exception()  # All calls that waited for it may have been cancelled.
+
+        if obstacles not in self._attempts:
+            self._attempts[obstacles] = asyncio.create_task(self._database.expiry.settle(now, deleter, spares))
+            self._attempts[obstacles].add_done_callback(forget)
+        return self._attempts[obstacles]
 
     async def _settle_if_due(self, spares: Spares) -> None:
         if self.is_due():

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -9,10 +10,11 @@ import pytest
 from pynori_core.documents import Batch
 
 import pynori
-from pynori.documents.locks import Holder, Lock
+from pynori.documents.locks import Holder, Lock, Locks
 from pynori.errors import DocumentLocked
 from pynori.parts.expiration import TimeRules, TtlSweep
 from pynori.runtime.time.clock import wire_time
+from tests.waiting import until, wait_until
 
 
 @dataclass
@@ -94,3 +96,35 @@ def test_a_call_that_meets_a_locked_expired_document_raises_document_locked(toke
                 call()
         token.release()
         assert len(tokens) == 0
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_calls_do_not_queue_behind_the_wait_for_a_locked_expired_document(
+    token: LockedToken, monkeypatch: pytest.MonkeyPatch, is_released: bool
+) -> None:
+    settle, wait_for = TimeRules.settle, Locks.wait_for
+    calls, waits, outcome = [], [], []
+
+    async def count_call(rules: TimeRules, **options) -> None:
+        calls.append(rules)
+        await settle(rules, **options)
+
+    async def wait_for_outcome(locks: Locks, lock: Lock, deadline: float) -> None:
+        waits.append(lock)
+        await until(lambda: outcome)
+        await wait_for(locks, lock, deadline)
+
+    monkeypatch.setattr(TimeRules, "settle", count_call)
+    monkeypatch.setattr(Locks, "wait_for", wait_for_outcome)
+    token.take()
+    with pynori.open(token.url) as db, ThreadPoolExecutor(3) as pool:
+        reads = [pool.submit(db.get, "tokens/1") for _ in range(3)]
+        wait_until(lambda: waits and len(calls) >= 3)
+        db.put("users/3", {})
+        assert not any(read.done() for read in reads)
+        if is_released:
+            token.release()
+        outcome.append(True)
+        for read in reads:
+            assert read.result() is None if is_released else isinstance(read.exception(), DocumentLocked)
+    assert len(waits) == 1
