@@ -24,7 +24,7 @@ from pynori.api.connected import Connected
 from pynori.api.models import Model
 from pynori.api.results import received
 from pynori.documents.wire import ChangedDocument
-from pynori.errors import DatabaseClosed, NodesNotReachable
+from pynori.errors import DatabaseClosed, DocumentLocked, NodesNotReachable
 from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
@@ -125,7 +125,7 @@ class Watch(Closing, Iterator[Change[T]]):
                 self._hold = self._database.backend.hold_deletions(page.position, self._hold)
             except DatabaseClosed:
                 return False
-            except NodesNotReachable:
+            except NodesNotReachable, DocumentLocked:
                 if not wait_ms:
                     raise
                 return not self._closed.wait(min(wait_ms, limits.NODE_PROBE_MS) / 1_000)
