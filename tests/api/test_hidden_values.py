@@ -7,7 +7,7 @@ import pytest
 
 import pynori
 from pynori import Formerly
-from pynori.errors import InvalidArgument
+from pynori.errors import DuplicateValue, InvalidArgument
 
 
 @dataclass
@@ -69,6 +69,15 @@ def test_a_program_without_the_class_learns_the_former_names_from_the_catalog(ur
             pages.increment(1, hits=1)
         pages.update(1, lambda page: page.update(hits=page.pop("visits") + 1))
         assert typed.collection(Page)[1].hits == 11
+
+
+def test_a_new_rule_on_a_former_name_binds_a_program_that_is_running(url):
+    with pynori.open(url) as typed, pynori.open(url) as untyped:
+        pages = typed.collection(Page)
+        pages.put(Page(1))
+        untyped.collection("Pages", unique=["visits"]).put({"visits": 2})
+        with pytest.raises(DuplicateValue):
+            pages.put(Page(2))
 
 
 def test_a_former_name_ends_when_the_class_no_longer_has_it(tmp_path):

@@ -18,9 +18,11 @@ from pynori_core.writer import copy_batch, encode_claims
 from pynori import limits
 from pynori.documents.collection_names import FORMER_COLLECTIONS
 from pynori.documents.database import Database
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX
 from pynori.documents.revisions import members_of
 from pynori.documents.trial import try_batch
 from pynori.documents.unique_reports import first_duplicate
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import ConcurrencyError, DuplicateValue, UnclaimedValues, with_our_errors
 from pynori.parts.collections.site import ShardCall
 from pynori.text.filters import lower
@@ -83,6 +85,17 @@ def batch_of_moves(rows: Sequence[Row], new_name: str) -> Batch:
     return batch
 
 
+def duplicate_error(rule: UniqueRule, first_id: str, second_id: str) -> DuplicateValue:
+    error = DuplicateValue(
+        f"{', '.join(rule.fields)} must be unique under the new name, but the documents '{first_id}' and "
+        f"'{second_id}' have the same value. Change or delete one of them.",
+        first_id,
+        list(rule.fields),
+    )
+    error.rule = rule.name
+    return error
+
+
 class Contents:
     """The documents of one instance. Belongs to its event loop."""
 
@@ -93,6 +106,7 @@ class Contents:
             "survey": self._survey,
             "by prefix": self._by_prefix,
             "page": self._page,
+            "last number": self._last_number,
             "check rules": self._check_rules,
             "try moves": self._try_moves,
             "try claims": self._try_claims,
@@ -135,6 +149,12 @@ class Contents:
                     return Page(rows, Cursor(database.id, etag), is_full=True)
         return Page(rows, Cursor(database.id, etag), is_full=False)
 
+    async def _last_number(self, tag: str) -> int:
+        """Return the highest number that HiLo or a folder may have put into an id with this tag."""
+        rows = [row for row in await self._by_prefix(ID_PREFIX + tag) if lower(row.id) == lower(ID_PREFIX + tag)]
+        number = msgspec.json.decode(rows[0].json).get("Max") if rows else None
+        return max(self._database.position(POSITION_PREFIX + tag), number if isinstance(number, int) else 0)
+
     async def _check_rules(self, names: Sequence[str]) -> None:
         """Raise DuplicateValue if the writer knows of two documents in one of these collections that break a rule."""
         database = self._database
@@ -146,14 +166,7 @@ class Contents:
             for rule in rules:
                 ids = with_our_errors(first_duplicate)(snapshot, rule)
                 if ids is not None:
-                    error = DuplicateValue(
-                        f"{', '.join(rule.fields)} must be unique under the new name, but the documents '{ids[0]}' "
-                        f"and '{ids[1]}' have the same value. Change or delete one of them.",
-                        ids[0],
-                        list(rule.fields),
-                    )
-                    error.rule = rule.name
-                    raise error
+                    raise duplicate_error(rule, ids[0], ids[1])
 
     async def _try_moves(
         self, old_name: str, new_name: str, cursor: Sequence[Any], validates: bool
@@ -202,6 +215,9 @@ class Shard:
         """Return the next documents of a collection, in the order of their last change."""
         rows, end, is_full = await self._call("page", collection, cursor, count, has_json)
         return Page(list(map(Row._make, rows)), Cursor(*end), is_full)
+
+    async def last_number(self, tag: str) -> int:
+        return int(await self._call("last number", tag))
 
     async def check_rules(self, names: Sequence[str]) -> None:
         await self._call("check rules", names)

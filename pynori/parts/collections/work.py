@@ -24,7 +24,6 @@ from pynori import limits
 from pynori.documents.collection_operations import Horizon, Operation, Order, Stage, operations_in, with_operation
 from pynori.documents.conflict_check import incomplete_for_conflict
 from pynori.documents.database import Database
-from pynori.documents.numbers import id_prefix
 from pynori.documents.wire import counts_of, greatest_counts
 from pynori.errors import (
     AlreadyExists,
@@ -32,12 +31,12 @@ from pynori.errors import (
     DiskFull,
     DuplicateValue,
     Forbidden,
-    InvalidArgument,
     LimitExceeded,
     OperationFailed,
     with_our_errors,
 )
-from pynori.parts.collections import migrations, settings
+from pynori.parts.catalog import catalog_of
+from pynori.parts.collections import checks, migrations, settings
 from pynori.parts.collections.contents import Cursor, Row, Shard, Survey, batch_of_moves
 from pynori.parts.collections.dependants import is_caused_by, refuse_dependants
 from pynori.parts.collections.marks import Mark, batch_of_stops, marks_naming
@@ -45,7 +44,6 @@ from pynori.parts.collections.site import Site
 from pynori.parts.runner import Host
 from pynori.text.filters import lower
 
-_GENERATED_KEY: Final = re.compile(r"\d+-[a-z]{1,4}(\$.*)?")  # in lower case, and with the suffix that chooses a shard
 _GUARD_ENTRY: Final = re.compile(r"TRXN:[^,]*")  # of a document's change vector, which that of its database lacks
 # Returns the operation in its next stage, and the other fields of the record that change with it.
 _Step = Callable[[Mapping[str, Any]], tuple[Operation, Mapping[str, Any]]]
@@ -168,28 +166,11 @@ class StageWork:
             migrations.refuse_running(new_records)
             migrations.refuse_other_progress(old_name, old_records, new_name, new_records)
         if has_documents and not (has_begun or self._order.has_full_ids):
-            await self._refuse_chosen_keys()
+            await checks.refuse_chosen_keys(self._shards, old_name, new_name)
         if has_documents:
             settings.refuse_other_settings(self._site.record(), old_name, new_name, is_merge)
         await asyncio.to_thread(self._check_copies, self._site.record(), is_merge)  # It compiles the schema.
         await self._advance(partial(self._share_rules, is_merge))
-
-    async def _refuse_chosen_keys(self) -> None:
-        """Refuse ids that consist of the old prefix and a key that the program has chosen, and may use again."""
-        prefix = lower(id_prefix(self._old_name))
-        for shard in self._shards:
-            cursor: Cursor | None = Cursor()
-            while cursor is not None:
-                page = await shard.page(self._old_name, cursor, limits.BY_QUERY_BATCH, has_json=False)
-                cursor = page.end if page.is_full else None
-                for id in (lower(row.id) for row in page.rows):
-                    key = id.removeprefix(prefix)
-                    if key != id and not _GENERATED_KEY.fullmatch(key.rpartition("/")[2]):
-                        raise InvalidArgument(
-                            f"rename() keeps the ids, so keys such as '{key}' would not find '{id}' in "
-                            f"'{self._new_name}', and a put would create a second document. If your programs use only "
-                            "full ids, pass full_ids=True."
-                        )
 
     def _copies(self, record: Mapping[str, Any], is_merge: bool) -> dict[str, Any]:
         changed = settings.copy_rules(record, self._old_name, self._new_name)
@@ -226,6 +207,10 @@ class StageWork:
         meets_values = operation.is_merge and settings.has_rules(record, self._new_name)
         for shard in self._shards:
             await shard.check_rules(self._order.names)
+        if len(self._shards) > 1:
+            for rule in catalog_of(record).entry(self._new_name).rules:
+                if rule.name in operation.lent_to_new:
+                    await checks.refuse_duplicates(self._shards, rule)
         if validates or meets_values or operation.lent_to_old:
             try:
                 await self._try_moves(validates)

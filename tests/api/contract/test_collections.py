@@ -165,6 +165,25 @@ def test_a_merge_finds_a_duplicate_wherever_its_documents_are(db, is_among_old):
         db.delete(rival)
 
 
+def test_a_merge_does_not_bring_a_rule_over_duplicates_in_the_target(db):
+    old, new = db.collection("Old", unique=["n"]), db.collection("New")
+    old.put({"n": 1})
+    new.put({"n": 2})
+    for number in range(4):  # so that some pair is on two shards
+        rival = new.put({"n": 2}, id=number)
+        with pytest.raises(DuplicateValue):
+            old.rename("New", merge=True)
+        assert "New" not in db.catalog()
+        db.delete(rival)
+
+
+def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
+    seats = db.collection("Seats")
+    seats.put({"guest": "ada"}, id="12-F")
+    with pytest.raises(InvalidArgument, match=r"'12-F'.*full_ids=True"):
+        seats.rename("Places")
+
+
 def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     old = db.collection("Old")
     old.put_many([{"n": 1}, {"n": 1}])
