@@ -26,6 +26,8 @@ from pynori.dumps.reader import SECTIONS
 from pynori.dumps.result import DumpResult, kind_of
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
+from pynori.parts.schemas import FIELD as SCHEMAS
+from pynori.parts.schemas import VALIDATORS
 from pynori.runtime.files.zstd import zstd
 from pynori.security.sealed import SealedWriter
 from pynori.subscriptions.definitions import shown
@@ -123,12 +125,16 @@ def _text(
 
 
 def _with_chosen_rules(record: Mapping[str, Any], options: DumpOptions) -> Mapping[str, Any]:
-    """Return a record without the declarations of the collections that the dump leaves out."""
-    if not options.collections or CATALOG not in record:
+    """Return a record without the catalog entries and the schemas of the collections that the dump leaves out."""
+    if not options.collections:
         return record
-    entries = record[CATALOG].get("Collections", {})
-    chosen = {name: entry for name, entry in entries.items() if options.has_collection(name)}
-    return {**record, CATALOG: {**record[CATALOG], "Collections": chosen}}
+    narrowed = dict(record)
+    for field, member in ((CATALOG, "Collections"), (SCHEMAS, VALIDATORS)):
+        if not isinstance(part := narrowed.pop(field, None), Mapping):
+            continue
+        if chosen := {name: entry for name, entry in (part.get(member) or {}).items() if options.has_collection(name)}:
+            narrowed[field] = {**part, member: chosen}
+    return narrowed
 
 
 def _subscriptions(catalog: Catalog, result: DumpResult) -> Iterator[bytes]:
