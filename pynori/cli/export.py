@@ -26,6 +26,7 @@ from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.collection_names import MIGRATIONS
+from pynori.documents.export.rules import CarriedRules, with_rules
 from pynori.documents.operation_marks import refuse_running
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
@@ -42,6 +43,7 @@ _NO_EVIDENT_END = (
     "an end mark. The proxy drops Pynori-End-Mark. "
     "Use --format dump, --documents-only, or the server's own address."
 )
+_NO_STATIC_INDEXES = "The static indexes were not exported, because JSON lines cannot hold them. Use --format dump."
 _GZIP_LEVEL = 6  # as of the gzip command
 # The suffixes that promise another content than an export has, each with the way to get such a file.
 _OTHER_SUFFIXES = {
@@ -78,11 +80,12 @@ class _Document(msgspec.Struct):
     help="The file to write; *.gz compresses JSON lines. Without it, the documents go to stdout.",
 )
 @click.option("--documents-only", is_flag=True, help="Leave out attachments, counters, time series and revisions.")
+@click.option("--no-rules", is_flag=True, help="JSON lines: leave out unique rules, indexes, schemas and classes.")
 @click.option(
     "--format",
     "form",
     type=click.Choice(["jsonl", "dump"], case_sensitive=False),
-    help="A dump is in RavenDB's format, and includes unique rules, indexes and schemas.  "
+    help="A dump is in RavenDB's format, and includes static indexes and the configuration.  "
     "[default: dump for *.ravendbdump, else jsonl]",
 )
 @click.option("--gzip", is_flag=True, help="Dumps: compress with gzip instead of zstd, for older versions of RavenDB.")
@@ -105,8 +108,7 @@ def command(
     pynori export --database shop --collection Orders --output orders.jsonl.gz
     pynori export --folder shop --output shop.ravendbdump
 
-    JSON lines keep the expiry of each document. Only a dump has unique rules, indexes and schemas.
-
+    JSON lines keep expiry, unique rules, declared indexes and schemas. Only a dump has static indexes.
     Only you can read the file. An encrypted database needs --output-key-file or --in-the-clear.
     """
     dumps.check_target(database, given)
@@ -115,6 +117,8 @@ def command(
     if form is None and suffix in _OTHER_SUFFIXES:
         raise click.UsageError(f"an export is not a {suffix} file. {_OTHER_SUFFIXES[suffix]}, or give --format.")
     is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
+    if is_dump:
+        dumps.refuse_options(given, ["no_rules"], "a dump. Choose its parts with --only.")
     if not is_dump:
         dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip", "include_secrets"), "JSON lines. Add --format dump.")
     elif output is None and sys.stdout.isatty():
@@ -134,7 +138,7 @@ def command(
             else:
                 if name.endswith(".gz"):
                     file = cast(BinaryIO, stack.enter_context(GzipFile("", "wb", _GZIP_LEVEL, file)))
-                summary = _write_lines(file, source, collection, documents_only)
+                summary = _write_lines(file, source, collection, documents_only, bool(given.get("no_rules")))
     except BrokenFile as error:
         end(exit_codes.FAILED, f"the server's response is incomplete: {error}")
     except BrokenPipeError:
@@ -183,7 +187,7 @@ def _write_dump(file: BinaryIO, source: Source, options: bytes) -> dict[str, Any
     return counted.to_json()
 
 
-def _write_lines(file: BinaryIO, source: Source, collection: str | None, documents_only: bool) -> str:
+def _write_lines(file: BinaryIO, source: Source, collection: str | None, documents_only: bool, no_rules: bool) -> str:
     """Export a database as JSON lines, and return the summary to print once the file is complete."""
     carried = 0
 
@@ -209,10 +213,12 @@ def _write_lines(file: BinaryIO, source: Source, collection: str | None, documen
         if conflict_count and documents_only:
             why = f"--documents-only would leave out the documents in conflict, and this database has {conflict_count}"
             end(exit_codes.CONFLICT, f"{why}. Resolve them, or export without that option.")
-        left_out = rules.describe_left_out(collection)
-        count = write_lines(file, map(counted, map(with_ttl, lines) if rules.has_expiration else lines))
+        with ending_on_errors():
+            carried_rules = CarriedRules() if no_rules else CarriedRules.of_record(rules.record, collection or "")
+            lines = with_rules(map(with_ttl, lines) if rules.has_expiration else lines, carried_rules)
+            count = write_lines(file, map(counted, lines))
     summary = f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
-    return f"{summary}\n{left_out}" if left_out else summary
+    return f"{summary}\n{_NO_STATIC_INDEXES}" if rules.has_static_indexes and not collection else summary
 
 
 def _carries(statistics: dict[str, object]) -> bool:
@@ -227,7 +233,8 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
     """
     begun = bytearray()
     try:
-        pieces = client.stream("GET", database_path(database, "/export", {"collection": collection or ""}))
+        query = {"collection": collection or "", "no-rules": "true"}  # The command adds them, whatever the route.
+        pieces = client.stream("GET", database_path(database, "/export", query))
         first = next(pieces, b"")
         if not client.is_end_evident:
             end(exit_codes.FAILED, _NO_EVIDENT_END)

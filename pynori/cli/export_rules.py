@@ -1,7 +1,7 @@
-"""What `pynori export` does about the rules of a database when it writes JSON lines.
+"""Reads the rules of a database, for `pynori export` to carry in JSON lines.
 
-A line with a rule would reach every program that reads the documents, and only an administrator could import it. So
-expiration travels as a mark on each document, and the command names the other rules, which only a dump carries.
+Expiration travels as a mark on each document, and the catalog and the schemas in the metadata of the first one
+(`documents/export/rules.py`). Only a dump has static indexes, so the command names them.
 """
 
 from __future__ import annotations
@@ -11,12 +11,10 @@ from typing import Any, NamedTuple
 
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.catalog import FIELD as CATALOG
-from pynori.documents.catalog import Catalog
+from pynori.documents.export.rules import SCHEMAS
 from pynori.documents.time_rules import EXPIRATION
-from pynori.letters import to_lower
 
-_SCHEMAS = "SchemaValidation"
-_PATHS = {CATALOG: "/catalog", _SCHEMAS: "/schema-validation/config", EXPIRATION.record_field: "/expiration/config"}
+_PATHS = {CATALOG: "/catalog", SCHEMAS: "/schema-validation/config", EXPIRATION.record_field: "/expiration/config"}
 _ROUTE_NOT_FOUND = "RouteNotFoundException"
 
 
@@ -27,21 +25,6 @@ class SourceRules(NamedTuple):
     @property
     def has_expiration(self) -> bool:
         return EXPIRATION.is_enabled_in(self.record)
-
-    def describe_left_out(self, collection: str | None) -> str:
-        """Return the sentences that say what JSON lines lack of a collection or the database, or "" if nothing."""
-        catalog = Catalog.of(self.record.get(CATALOG)).only(collection or "")
-        schemas = (self.record.get(_SCHEMAS) or {}).get("ValidatorsPerCollection") or {}
-        kinds = {
-            "unique rules": catalog.rules,
-            "indexes": catalog.indexes or (self.has_static_indexes and not collection),
-            "schemas": [name for name in schemas if not collection or to_lower(name) == to_lower(collection)],
-        }
-        names = [name for name, declared in kinds.items() if declared]
-        if not names:
-            return ""
-        listed = " and ".join(filter(None, [", ".join(names[:-1]), names[-1]]))
-        return f"The {listed} were not exported, because JSON lines cannot hold them. A dump does: use --format dump."
 
 
 def read_served_rules(client: HttpClient, database: str) -> SourceRules:

@@ -25,8 +25,10 @@ from pynori.cli.terminal import end, say
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.export.lines import ArchivedLine
+from pynori.documents.export.rules import RulesOrder
 from pynori.documents.export.versions import is_archived
 from pynori.documents.numbers import id_prefix
+from pynori.documents.unique_rules import UniqueRule
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import BadRequest, Corrupt, InvalidArgument, SqlFailed, WrongKey
@@ -37,6 +39,7 @@ from pynori.importer.preview import preview
 from pynori.importer.reader import Reader, open_reader
 from pynori.importer.rejected import SUFFIX as REJECTED_SUFFIX
 from pynori.importer.resume import Place, digest
+from pynori.importer.rules import WITHOUT_RULES
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
@@ -231,9 +234,8 @@ def _import_rows(
         from pynori.server.services.imports import LocalTarget
 
         with _suggesting_create(create), dumps.folder_at(given, create) as folder:
-            run = ImportRun(
-                LocalTarget(folder.database, folder.on_loop), file, folder.database.name, collection, id_field
-            )
+            target = LocalTarget(folder.database, folder.on_loop, folder.import_rules)
+            run = ImportRun(target, file, folder.database.name, collection, id_field)
             run.store(reader, Cover(folder.database.options.key or key), key)
     else:
         with _server_with(url, database, create, limits.CLIENT_TIMEOUT_MS) as client:
@@ -423,3 +425,19 @@ class RemoteTarget:
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         answer = self._client.request("POST", database_path(self._database, "/import/extensions"), pieces)
         return msgspec.json.decode(answer, type=dict[str, dict[int, str]])["Refused"]
+
+    def import_rules(self, order: RulesOrder) -> list[UniqueRule]:
+        path = database_path(self._database, "/import/rules")
+        try:
+            # The check of a rule reads its whole collection, which may take longer than an ordinary request.
+            with HttpClient(self._client.url, limits.DUMP_ANSWER_WAIT_MS) as client:
+                client.tls = self._client.tls
+                client.identities = self._client.identities
+                response = client.request("POST", path, msgspec.json.encode(order))
+        except RequestFailed as error:
+            if error.wire_name.endswith("RouteNotFoundException"):
+                raise Refused(f"this server cannot import the rules that the file has. {WITHOUT_RULES}") from error
+            if error.status not in (400, 409):
+                raise
+            raise Refused(str(error)) from error
+        return msgspec.json.decode(response, type=dict[str, list[UniqueRule]])["NewRules"]

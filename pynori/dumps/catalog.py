@@ -6,11 +6,16 @@ reads them from a `Catalog`, and an import stores them through a `CatalogTarget`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
-from pynori.errors import InvalidArgument
+from pynori.documents.catalog import CatalogChange
+from pynori.documents.database import Database
+from pynori.documents.unique_rules import UniqueRule
+from pynori.errors import InvalidArgument, with_our_errors
 from pynori.indexes.indexes import Indexes
 
 
@@ -36,8 +41,9 @@ class CatalogTarget:
     This base class serves an embedded database, which has only indexes and refuses the rest. A server uses a subclass.
     """
 
-    def __init__(self, indexes: Indexes) -> None:
+    def __init__(self, indexes: Indexes, database: Database) -> None:
         self.indexes = indexes
+        self.database = database
 
     async def stored_record(self) -> Mapping[str, Any]:
         """Return the fields of the database record that this target has."""
@@ -58,6 +64,27 @@ class CatalogTarget:
     async def put_record_part(self, name: str, value: Any) -> None:
         """Store the field `name` of the database record."""
         raise InvalidArgument("only a server has this part of the database record")
+
+    async def refuse_rules(self, new_rules: list[UniqueRule]) -> None:
+        """Raise InvalidArgument unless the catalog and the schemas can be changed, and can get these unique rules."""
+        raise InvalidArgument("only a server has this part of the database record")
+
+    async def change_catalog(self, change: CatalogChange) -> None:
+        """Record the result of the check of a unique rule."""
+        raise InvalidArgument("only a server has this part of the database record")
+
+    async def wait_for_rule(self, rule: UniqueRule) -> None:
+        """Return when no write can add a duplicate under a stored rule any more."""
+
+    async def scan[Result](self, collection: str, read: Callable[[Iterator[tuple[str, bytes]]], Result]) -> Result:
+        """Call `read` in a thread with the id and the JSON of each document of a collection, and return its result."""
+
+        @with_our_errors
+        def read_snapshot() -> Result:
+            with closing(self.database.snapshot()) as snapshot:
+                return read((stored.id, stored.json) for stored in snapshot.of_collection(collection))
+
+        return await asyncio.to_thread(read_snapshot)
 
     async def put_subscription(self, state: Mapping[str, Any]) -> None:
         """Store a subscription, given in the form of RavenDB's SubscriptionState."""

@@ -15,9 +15,12 @@ from functools import partial
 from typing import Any
 
 from pynori import limits
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.export.lookups import count_documents
 from pynori.dumps import legacy
 from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
 from pynori.dumps.elements import ExchangeValue, Identity, decoded
+from pynori.dumps.import_rules import broken_rules_error, put_checked_catalog
 from pynori.dumps.indexes import definition_of, without_analyzers
 from pynori.dumps.writes import Writes
 from pynori.errors import InvalidArgument, LimitExceeded
@@ -42,6 +45,20 @@ class CatalogImport:
         self._calls: list[tuple[str, str, Callable[[], Awaitable[None]]]] = []  # kind, what, work
         self._calls_bytes = 0
         self._restarted: list[str] = []  # the subscriptions of the running calls that had a position in the dump
+        self._checks_rules = self._may_break_rules()
+
+    def _may_break_rules(self) -> bool:
+        """Return whether the dump's unique rules may meet other documents than those that they had in its source.
+
+        Otherwise the database becomes a copy, and each rule stays as checked or unchecked as it was. Unless the dump
+        may replace, `clashes.py` has refused a new rule for the database's own documents.
+        """
+        options = self._options
+        if options.is_restore or not options.is_admin:
+            return False
+        if options.script:
+            return True
+        return options.replaces and self._writes.on_loop(partial(count_documents, self._writes.database)) > 0
 
     def _hold(self, kind: str, text: bytes) -> None:
         """Count an element that stays in memory until `finish`. Raises LimitExceeded if those take too much."""
@@ -114,13 +131,17 @@ class CatalogImport:
         self._restarted.clear()
 
     def finish(self) -> None:
-        """Store the record, and then the indexes."""
+        """Store the record, and then the indexes. Raises Conflict at the end if the documents break a unique rule."""
         options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
         old_rules = rules_in_indexes(self._static)
+        failures: list[str] = []
         for name, value in with_rules_of_indexes(self._record, self._static).items():
             if name not in BOOKKEEPING and options.has_record_part(option_of(name)) and is_set(name, value):
                 with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
-                    on_loop(partial(self._target.put_record_part, name, value))
+                    if name == CATALOG and self._checks_rules and isinstance(value, dict):
+                        failures = on_loop(partial(put_checked_catalog, self._target, value))
+                    else:
+                        on_loop(partial(self._target.put_record_part, name, value))
         for name, definition in self._static.items():
             if name in old_rules:
                 continue
@@ -131,3 +152,5 @@ class CatalogImport:
         for automatic in self._automatic:
             with self._writes.item("Indexes", f"index '{automatic.name}'"):
                 on_loop(partial(indexes.for_need, automatic))
+        if failures:
+            raise broken_rules_error(failures)

@@ -37,7 +37,7 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
     if field == "DocumentsCompression":
         return _merge_compression(stored, imported)
     if field == "SchemaValidation" and bool(stored.get("Disabled")) != bool(imported.get("Disabled")):
-        stored, imported = _disable_one_by_one(stored), _disable_one_by_one(imported)
+        stored, imported = disable_one_by_one(stored), disable_one_by_one(imported)
     merged = dict(imported)
     fallback = _FALLBACKS.get(field)
     if fallback and stored.get(fallback) and not imported.get(fallback):
@@ -83,7 +83,7 @@ def _table(configuration: Configuration, member: str) -> Mapping[str, Any]:
     return {name: rule for name, rule in table.items() if isinstance(rule, Mapping)}
 
 
-def _disable_one_by_one(schemas: Configuration) -> Configuration:
+def disable_one_by_one(schemas: Configuration) -> Configuration:
     """Return an equivalent schema configuration that disables each schema by itself instead of all at once.
 
     It can then be merged with a configuration that is enabled.

@@ -19,10 +19,15 @@ from pynori_core.base import EngineError
 
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.documents import collection_operations
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import CatalogChange
 from pynori.documents.collection_operations import operations_in
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.export.rules import RulesOrder
+from pynori.documents.unique_rules import UniqueRule
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
+from pynori.dumps.import_rules import import_carried_rules
 from pynori.dumps.importing import run_import
 from pynori.dumps.merging import merge_configuration, replaced_rules
 from pynori.dumps.options import DumpOptions
@@ -36,11 +41,12 @@ from pynori.embed.folder_record import read_record
 from pynori.embed.store import bind_folder, open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.embed.under_gevent import refuse_partial_patch
-from pynori.errors import DatabaseInUse, OperationFailed, from_engine, with_our_errors
+from pynori.errors import Conflict, DatabaseInUse, InvalidArgument, OperationFailed, from_engine, with_our_errors
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import CONFIGURATIONS
+from pynori.parts.catalog import catalog_of
 from pynori.parts.compression import DatabaseCompression
 from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
@@ -73,6 +79,7 @@ class OpenFolder:
         self._thread = thread
         self._opened = opened
         self._directory = directory
+        self._indexes: Indexes | None = None
         self.database = thread.run(self._open(directory, create, key, read_only))
         if not all(operation.has_ended for operation in operations_in(read_configuration(directory, key))):
             raise OperationFailed(
@@ -118,10 +125,29 @@ class OpenFolder:
         return self._thread.run(call())
 
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
-        """Import a dump. Call it at most once for each `OpenFolder`, because it opens the indexes."""
-        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database, options.is_restore)
-        run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
-        self.on_loop(self._follow_configuration)  # The dump may have brought new rules.
+        """Import a dump."""
+        with self._importing(options.is_restore) as target:
+            run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
+
+    def import_rules(self, order: RulesOrder) -> list[UniqueRule]:
+        """Do what `import_carried_rules` does."""
+        with self._importing(is_restore=False) as target:
+            return self.on_loop(partial(import_carried_rules, target, order, is_admin=True))
+
+    @contextmanager
+    def _importing(self, is_restore: bool) -> Iterator[CatalogTarget]:
+        """Yield the target of an import, and afterwards enforce the rules that it has stored."""
+        if self._indexes is None:
+            self._indexes = self.on_loop(self._open_indexes)
+        try:
+            yield _FolderTarget(self._indexes, self._directory, self.database, is_restore)
+        except Conflict:  # The documents may have broken one rule, while the others were stored.
+            self._enforce_rules()
+            raise
+        self._enforce_rules()
+
+    def _enforce_rules(self) -> None:
+        self.on_loop(self._follow_configuration)
         self.on_loop(self.database.finish_writes)  # The writer stores its new unique rules, for the C API.
 
     async def _follow_configuration(self) -> None:
@@ -163,7 +189,7 @@ class _FolderTarget(CatalogTarget):
     """
 
     def __init__(self, indexes: Indexes, directory: Path, database: Database, is_restore: bool) -> None:
-        super().__init__(indexes)
+        super().__init__(indexes, database)
         self._is_restore = is_restore
         self._directory = directory
         self._key = database.options.key
@@ -192,6 +218,14 @@ class _FolderTarget(CatalogTarget):
     def _save_subscriptions(self, entries: Any) -> None:
         record = read_configuration(self._directory, self._key) | {RECORD_FIELD: entries}
         save_configuration(self._directory, record, self._key)
+
+    async def refuse_rules(self, new_rules: list[UniqueRule]) -> None:
+        if data_directory_of(self._directory) is not None:
+            raise InvalidArgument("this folder belongs to a server, which stores its rules. Import through the server.")
+
+    async def change_catalog(self, change: CatalogChange) -> None:
+        record = read_configuration(self._directory, self._key)
+        save_configuration(self._directory, record | {CATALOG: catalog_of(record).after(change).to_json()}, self._key)
 
     async def put_record_part(self, name: str, value: Any) -> None:
         if name in CONFIGURATIONS and isinstance(value, dict) and data_directory_of(self._directory) is None:

@@ -344,6 +344,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/identity/seed", identities.seed, WRITE),
     audited(Route("POST", "/databases/{db}/import", imports.post, WRITE, Body.STREAM)),
     audited(Route("POST", "/databases/{db}/import/extensions", exports.post_extensions, WRITE, Body.STREAM)),
+    audited(Route("POST", "/databases/{db}/import/rules", imports.post_rules, WRITE)),
     audited(Route("DELETE", "/databases/{db}/indexes", indexes.delete, WRITE)),
     Route("GET", "/databases/{db}/indexes", indexes.get, READ),
     audited(whole("PUT", "/databases/{db}/indexes", indexes.put_scripts, WRITE)),

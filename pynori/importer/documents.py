@@ -15,10 +15,12 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.documents.export.rules import MEMBER as RULES
 from pynori.documents.numbers import id_prefix
 from pynori.importer.contents import QUERY_METADATA
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import Row, excerpt
+from pynori.importer.rules import FileRules
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.timestamps import parse_timestamp
 from pynori.text.filters import lower
@@ -41,6 +43,7 @@ class DocumentMaker:
 
     def __init__(self, options: ImportOptions) -> None:
         self._options = options
+        self.rules = FileRules(options)
         self.prefix = id_prefix(options.collection or "")
         self._collection = msgspec.Raw(_encode(options.collection))
         self._ending = b',"@metadata":{"@collection":%b}}' % _encode(options.collection)
@@ -72,7 +75,7 @@ class DocumentMaker:
             or lacks_id_field
         ):
             members = self._members(text)
-            id, body = self._apply_metadata(members, row.member_name), _encode(members)
+            id, body = self._apply_metadata(members, row), _encode(members)
         else:  # the usual row needs nothing but its metadata appended
             id = self._id_from_field(essentials.id, self.prefix, row.member_name)
             without_closing_brace = text.rstrip()[:-1].rstrip()
@@ -103,6 +106,7 @@ class DocumentMaker:
         notes = {
             "MongoDB's wrappers become plain values. To keep them, use --plain-json.": self._has_unwrapped,
             "The ids come from the field _id. For others, use --id-field or --new-ids.": self._has_used_own_ids,
+            "The rules in the file are imported too. To leave them out, use --no-rules.": self.rules.are_present,
         }
         return [note for note, holds in notes.items() if holds]
 
@@ -119,7 +123,7 @@ class DocumentMaker:
             raise Rejected(explain(text, error)) from None
         return members
 
-    def _apply_metadata(self, members: Members, member_name: str | None) -> str:
+    def _apply_metadata(self, members: Members, row: Row) -> str:
         """Complete the row's own @metadata, and return its id."""
         options = self._options
         try:
@@ -128,8 +132,12 @@ class DocumentMaker:
             raise Rejected("its @metadata is not a JSON object") from None
         for name in QUERY_METADATA:
             metadata.pop(name, None)
-        if _id_text(metadata.get("@collection")):
+        if (carried := metadata.pop(RULES, None)) is not None:
+            self.rules.add(bytes(carried), row.line)
+        if own_collection := _id_text(metadata.get("@collection")):
             self.has_own_collections = True
+            if options.collection is not None:
+                self.rules.note_source(own_collection)
         if options.collection is not None:
             metadata["@collection"] = self._collection
         id = "" if options.new_ids or options.id_field is not None else _id_text(metadata.get("@id"))
@@ -138,7 +146,7 @@ class DocumentMaker:
             collection = _id_text(metadata.get("@collection"))
             if not collection:
                 raise Rejected("no collection: its @metadata has no @collection, and --collection is not given")
-            id = self._id_from_field(_field_at(members, self._id_name), id_prefix(collection), member_name)
+            id = self._id_from_field(_field_at(members, self._id_name), id_prefix(collection), row.member_name)
             if not id and options.collection is None:
                 raise Rejected("no id: its @metadata has no @id, and --id-field is not given")
         members["@metadata"] = msgspec.Raw(_encode(metadata))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
@@ -43,6 +43,7 @@ class ImportOptions:
     rows_at: str | None = None
     plain_json: bool = False
     allow_partial: bool = False
+    no_rules: bool = field(default=False, repr=False)  # It changes no row, so a run with it resumes one without.
     start_over: bool = False
 
 
@@ -144,6 +145,7 @@ OPTIONS = (
     Option("plain-json", "plain_json", "", "Keep MongoDB's wrappers, such as $oid and $date, as they are.", _switch),
     Option("allow-partial", "allow_partial", "", "Accept a query's results that are stale, or fewer than its matches.",
            _switch),
+    Option("no-rules", "no_rules", "", "Ignore the unique rules, indexes, schemas and classes in JSON lines.", _switch),
     Option("start-over", "start_over", "", "Ignore earlier runs of this import instead of resuming.", _switch),
 )  # fmt: skip
 

@@ -55,7 +55,7 @@ _decode_segment = msgspec.msgpack.Decoder(Segment).decode
 
 
 class Plan:
-    """Segments are added, and then read back once."""
+    """Segments are added, and then read back."""
 
     def __init__(self, is_encrypted: bool) -> None:
         self._file = temporary_file(limits.CHUNK_SIZE_BYTES, encrypted=is_encrypted)

@@ -27,6 +27,7 @@ from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.resume import Place, Resume
 from pynori.importer.rows import EMPTY, BrokenFile, Row, batches, excerpt
+from pynori.importer.rules import check_rules, store_rules
 from pynori.importer.scratch import IdSet
 from pynori.importer.target import Refused, Target
 from pynori.text.filters import lower
@@ -78,6 +79,8 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             known_count = resume.ledger.unclaimed_count
             admission = Admission(reader.options, target, resume.earlier_runs(), ids)
             _make_plan(reader, admission, plan, observer)
+            if rules := admission.maker.rules.chosen():
+                check_rules(rules, reader.options, plan, target, place.cover)
             observer.begun()
             for note in filter(None, [*reader.facts(), resume.note, *admission.maker.notes()]):
                 observer.note(note)
@@ -89,6 +92,8 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             for segment in plan.segments():
                 run.store(segment.steps)
                 observer.progress(counts, segment.position)
+            if rules:
+                store_rules(rules, reader.options, target)
             resume.finish(keep_ledger=counts.rejected > 0)
     except sqlite3.OperationalError as error:
         raise OSError(errno.EIO, f"{error}; TMPDIR names its folder", "a temporary file") from error

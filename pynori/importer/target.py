@@ -10,6 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from pynori.documents.export.rules import RulesOrder
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import ShardUnavailable, TimeoutExpired
 
 REFUSING_STATUSES = (400, 409, 413, 500)  # of errors that a single document can cause
@@ -21,7 +23,7 @@ def blames_document(status: int, wire_name: str) -> bool:
 
 
 class Refused(Exception):
-    """The database does not take one of the documents."""
+    """The database does not take one of the documents, or the rules of the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,3 +74,6 @@ class Target(Protocol):
 
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         """Store lines of an export that are no documents. Returns why some are refused, by their position."""
+
+    def import_rules(self, order: RulesOrder) -> list[UniqueRule]:
+        """Check or store the rules of an export, and return the unique rules that were new. Raises: Refused."""

@@ -229,7 +229,7 @@ def test_json_lines_do_not_leave_out_rules_in_silence_and_a_dump_has_them(source
         tokens.set_schema({"required": ["user"]})
         db.put_index("ByUser", BY_USER)
     result = run("export", *options)
-    assert "unique rules, indexes and schemas were not exported" in result.stderr and "--format dump" in result.stderr
+    assert "The static indexes were not exported" in result.stderr and "--format dump" in result.stderr
     assert all("@metadata" in json.loads(line) for line in result.stdout.splitlines())
     assert "dump" not in run("export", *options, "--collection", "Notes").stderr
     for folder, choice in (("all", []), ("one", ["--collection", "Tokens"])):

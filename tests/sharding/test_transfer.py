@@ -9,6 +9,7 @@ import pytest
 import ravendb
 from ravendb.json.metadata_as_dictionary import MetadataAsDictionary
 
+from tests.compat.test_exports import GOLDEN, member_of
 from tests.dumps import every_kind
 from tests.dumps.remote import Remote, dump_of
 from tests.sharding.databases import Db, Refused, put, stable
@@ -259,3 +260,22 @@ def test_a_waiting_bulk_insert_is_killed_through_a_node_without_shards(cluster):
         insert.wait_for(20)
         database.ask("POST", "/operations/kill", id=insert.id)
         wait_until(lambda: insert.state()["Status"] == "Canceled")
+
+
+def test_json_lines_carry_rules_into_and_out_of_shards(db):
+    db.store({db.id_in(shard): {} for shard in range(3)})
+    assert db.ask("POST", "/import", GOLDEN.read_bytes())["Stored"] == 2
+    assert member_of(db.send("GET", "/export").body) == member_of(GOLDEN.read_bytes())
+    for shard in range(3):
+        with pytest.raises(Refused, match="must be unique"):
+            db.store({db.id_in(shard, "others/"): {"email": "ada"}}, "Users")
+
+
+def test_an_imported_rule_is_checked_against_all_shards(db):
+    db.store({db.id_in(shard, "others/"): {"email": "eve"} for shard in (1, 2)}, "Users")
+    with pytest.raises(Refused, match="may break its new unique rule"):
+        db.ask("POST", "/import", GOLDEN.read_bytes())
+    dump = dump_of(DatabaseRecord={"Catalog": member_of(GOLDEN.read_bytes())["Catalog"]})
+    with pytest.raises(Refused, match="have the same value"):
+        db.ask("POST", "/smuggler/import", dump)
+    assert "Rules" not in db.ask("GET", "/catalog")["Collections"]["users"]

@@ -5,12 +5,15 @@ Those other lines hold attachments, counters, time series and revisions.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import closing
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
+from contextlib import aclosing, closing
+from typing import Any
 
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.export.rules import CarriedRules, with_member, without_members
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.documents.wire import LIMIT_KEY
@@ -34,7 +37,7 @@ from pynori.text.filters import lower
 
 
 async def get(request: Request) -> Response | StreamResponse:
-    """Return a snapshot of the documents as JSON lines, then their attachments, counters, time series and revisions."""
+    """Return a snapshot as JSON lines: the documents, with their rules unless `no-rules` is set, then extensions."""
     opened = request.open_database()
     collection = collection_of(request)
     if collection:
@@ -49,12 +52,30 @@ async def get(request: Request) -> Response | StreamResponse:
         except EngineError as error:
             raise from_engine(error) from error
 
-    async def pieces() -> AsyncIterator[bytes]:
+    async def pieces() -> AsyncGenerator[bytes]:
         with closing(opened.database.snapshot()) as snapshot:
             async for piece in threaded(request.server.query_threads, lines(snapshot), snapshot.close):
                 yield piece
 
-    return await read_ahead(StreamResponse(pieces(), JSON_LINES), 0)  # so that a refusal sets the status
+    carrying = with_carried_rules(request, opened.record, pieces())
+    return await read_ahead(StreamResponse(carrying, JSON_LINES), 0)  # so that a refusal sets the status
+
+
+async def with_carried_rules(
+    request: Request, record: Mapping[str, Any], pieces: AsyncGenerator[bytes]
+) -> AsyncIterator[bytes]:
+    """Yield the pieces of an export, which consist of whole lines, with its rules unless `no-rules` is set."""
+    async with aclosing(pieces):
+        first = await anext(pieces, b"")  # Only pieces that have begun clean up when they are closed.
+        rules = CarriedRules() if request.flag("no-rules") else CarriedRules.of_record(record, collection_of(request))
+        first = without_members(first)
+        if rules:
+            line, _, rest = first.partition(b"\n")
+            first = await asyncio.to_thread(with_member, line, rules) + b"\n" + rest
+        if first:
+            yield first
+        async for piece in pieces:
+            yield without_members(piece)
 
 
 def collection_of(request: Request) -> str:

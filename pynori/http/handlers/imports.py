@@ -6,6 +6,8 @@ import asyncio
 import io
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import IO, Any
 
@@ -13,7 +15,10 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.sharding import plain_name
+from pynori.documents.export.rules import RulesOrder
+from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import FileIsDump, InvalidArgument, PynoriError, StorageFailed
+from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import read_ahead
@@ -54,6 +59,22 @@ async def post(request: Request) -> Response | StreamResponse:
     return answer
 
 
+async def post_rules(request: Request) -> Response:
+    """Check or store the `Rules` of an export as JSON lines. Only a database admin may add more than classes."""
+    try:
+        order = msgspec.convert(request.json_object(), RulesOrder)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"the rules are malformed: {error}") from None
+    return json_response({"NewRules": await _import_rules(request, order)})
+
+
+async def _import_rules(request: Request, order: RulesOrder) -> list[UniqueRule]:
+    await asyncio.to_thread(import_module, "pynori.server.transfer.dumps")  # It takes long to import.
+    from pynori.server.transfer.dumps import import_rules
+
+    return await import_rules(request.server, request.open_database(), order, request.may(Permission.DATABASE_ADMIN))
+
+
 def options_of(request: Request) -> ImportOptions:
     """Parse the import options in the query string, or raise InvalidArgument.
 
@@ -83,7 +104,7 @@ class Upload:
         self._on_loop = LoopCalls(operation)
         database = request.open_database().database
         self._cover = Cover(database.options.key)
-        self._target = LocalTarget(database, self._on_loop)
+        self._target = LocalTarget(database, self._on_loop, self._import_rules)
         self._summary: dict[str, Any] = {"File": None, "Notes": []}
         self.counts = Counts()
         self.rejected = database.temporary_file(limits.CHUNK_SIZE_BYTES)
@@ -122,6 +143,9 @@ class Upload:
         except OSError as error:
             raise StorageFailed(f"the import cannot use its files: {error}") from error
         return StreamResponse(with_rejected_rows(msgspec.to_builtins(self.counts) | self._summary, self.rejected))
+
+    def _import_rules(self, order: RulesOrder) -> list[UniqueRule]:
+        return self._on_loop(partial(_import_rules, self._request, order))
 
     def begun(self) -> None:
         self._summary["File"] = describe(self._reader)

@@ -8,7 +8,7 @@ the other lines shard by shard.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from functools import partial
 from operator import itemgetter
 from typing import Any, Final
@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.documents.export.writing import exported_documents, exported_lines
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse
 from pynori.http.core.stream import read_ahead
-from pynori.http.handlers.exports import collection_of, keeps_revisions, require_collection
+from pynori.http.handlers.exports import collection_of, keeps_revisions, require_collection, with_carried_rules
 from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.runtime.net.calls import Items, Streamed
 from pynori.server.databases.open_database import OpenDatabase
@@ -41,11 +41,13 @@ async def export(orchestrator: Orchestrator) -> Response | StreamResponse:
         asked = {"path": "/collections/stats", "query": "includeEmpty=true"}
         parts = await together(orchestrator.json(shard, **asked) for shard in orchestrator.map.all_shards())
         require_collection(request, [name for part in parts for name in part["Collections"]])
+    record = request.server.state.records.shared(orchestrator.map.record_name)
     streams = await open_exports(request.server, orchestrator.map.name, CALL, collection_of(request))
-    return await read_ahead(StreamResponse(_joined(streams), JSON_LINES), 0)  # so that it closes the streams
+    pieces = with_carried_rules(request, record, _joined(streams))
+    return await read_ahead(StreamResponse(pieces, JSON_LINES), 0)  # so that it closes the streams
 
 
-async def _joined(streams: Sequence[Streamed]) -> AsyncIterator[bytes]:
+async def _joined(streams: Sequence[Streamed]) -> AsyncGenerator[bytes]:
     try:
         async for lines in _merged_documents([stream.items for stream in streams]):
             yield lines

@@ -75,6 +75,7 @@ RULES: Rules = {
     "GET /export": own(exports.export, "each shard"),
     "POST /import": ANY_SHARD,
     "POST /import/extensions": ANY_SHARD,
+    "POST /import/rules": DEFINITION,
     "POST /smuggler/export": ANY_SHARD,
     "POST /smuggler/import": DEFINITION,
     "POST /smuggler/import/csv": ANY_SHARD,

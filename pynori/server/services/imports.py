@@ -20,11 +20,21 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.documents.database import Batch, Database
 from pynori.documents.export.lookups import count_documents
 from pynori.documents.export.replacing import settle_replaced
+from pynori.documents.export.rules import RulesOrder
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
 from pynori.documents.other_shards import Fetched, ForeignConflict, read_for_neighbour
-from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
+from pynori.documents.unique_rules import UniqueRule
+from pynori.errors import (
+    BadRequest,
+    Conflict,
+    OperationCanceled,
+    Overloaded,
+    PynoriError,
+    StorageFailed,
+    with_our_errors,
+)
 from pynori.etl.source import is_possible_id
 from pynori.importer.target import DatabaseFacts, Refused, Stored, Write, blames_document
 from pynori.runtime.scheduling.loop_thread import OnLoop
@@ -115,7 +125,11 @@ class Imports:
 class LocalTarget:
     """A database of this process, as the target of an import in a thread."""
 
-    def __init__(self, database: Database, on_loop: OnLoop) -> None:
+    def __init__(
+        self, database: Database, on_loop: OnLoop, import_rules: Callable[[RulesOrder], list[UniqueRule]]
+    ) -> None:
+        """`import_rules` blocks, and does what `import_carried_rules` does."""
+        self._import_rules = import_rules
         self._database = database
         self._on_loop = on_loop
 
@@ -159,6 +173,12 @@ class LocalTarget:
 
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         return self._on_loop(lambda: store_lines(self._database, _pulled(pieces)))
+
+    def import_rules(self, order: RulesOrder) -> list[UniqueRule]:
+        try:
+            return self._import_rules(order)
+        except (BadRequest, Conflict) as error:
+            raise Refused(str(error)) from error
 
 
 async def _pulled(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:

@@ -19,6 +19,7 @@ from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.cluster.model.strong import is_consistency_setting
 from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
 from pynori.dumps.merging import SEPARATOR, merge_configuration, replaced_rules
@@ -73,6 +74,7 @@ ETL_KINDS = {kind.list_name: kind for kind in KINDS}
 WITH_SECRETS = (REPLICATIONS, *STRING_TYPES, *ETL_KINDS)  # A task cannot be stored without its connection string.
 FOR_OPERATORS = ("LockMode", *WITH_SECRETS)
 _OF_ONE_CLUSTER = {"TaskId", "Disabled", "MentorNode", "PinToMentorNode"}  # members of a task that are not imported
+_ONLY_ADMIN = "only a database admin may import it"
 NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
@@ -132,8 +134,8 @@ class RecordImport:
         field = field.removeprefix(OWN_PREFIX)
         if field in FOR_OPERATORS and not self._options.is_operator:
             raise InvalidArgument("only an operator may import it")
-        if not self._options.is_admin:
-            raise InvalidArgument("only a database admin may import it")
+        if not self._options.is_admin and field != CATALOG:
+            raise InvalidArgument(_ONLY_ADMIN)
         if field in CONFIGURATIONS:
             configuration = await asyncio.to_thread(CONFIGURATIONS[field], _typed(field, value, OBJECT))
             await self._put_configuration(field, configuration)
@@ -195,7 +197,14 @@ class RecordImport:
         await self._change(field, merge)
 
     def _imported_catalog(self, imported: Mapping[str, Any], stored: object) -> dict[str, Any]:
-        return dict(merge_configuration(CATALOG, None if self._options.is_restore else stored, imported))
+        """Return the merged catalog. Any caller who may write documents may record their classes, but no more."""
+        merged = dict(merge_configuration(CATALOG, None if self._options.is_restore else stored, imported))
+        if not self._options.is_admin:
+            before, after = Catalog.of(stored), Catalog.of(merged)
+            if {*after.rules, *after.indexes} != {*before.rules, *before.indexes}:
+                raise InvalidArgument(_ONLY_ADMIN)
+            after.validate()
+        return merged
 
     def _without_other_separator(self, client: Mapping[str, Any]) -> Mapping[str, Any]:
         """Leave out a separator that would change the meaning of the ids that the target's clients send."""

@@ -17,10 +17,14 @@ from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
+from pynori.documents.catalog import CatalogChange
 from pynori.documents.export.lookups import count_documents
+from pynori.documents.export.rules import RulesOrder
+from pynori.documents.unique_rules import UniqueRule
 from pynori.dumps.catalog import Catalog, CatalogTarget
 from pynori.dumps.clashes import is_same_value
 from pynori.dumps.exporting import export_pieces, file_pieces
+from pynori.dumps.import_rules import import_carried_rules
 from pynori.dumps.importing import run_import
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
@@ -31,10 +35,13 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.bodies import value_of
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.catalog import apply_change
+from pynori.server.parts.unique_rules import refuse_new_rules
 from pynori.server.server import Server
 from pynori.server.services.imports import LoopCalls
+from pynori.server.sharding.unique_rules import wait_for_shards
 from pynori.server.transfer.dump_record import RecordImport, dumped_record
-from pynori.server.transfer.sharding.dumps import JoinedSections
+from pynori.server.transfer.sharding.dumps import JoinedSections, scan_shards
 
 _WRITTEN_MEANWHILE = "another client has written it during the import. Use --replace to let the dump win."
 
@@ -46,6 +53,15 @@ async def import_dump(
     """Import a dump, reading the file in a thread. Raises PynoriError. The caller ends the operation."""
     target = _ClusterTarget(server, opened, options, result, await count_documents(opened.database) == 0)
     await run_writes(server, opened, operation, options, result, partial(run_import, file, target))
+
+
+async def import_rules(server: Server, opened: OpenDatabase, order: RulesOrder, is_admin: bool) -> list[UniqueRule]:
+    """Do what `import_carried_rules` does."""
+    options = DumpOptions(replaces=order.replaces, is_admin=is_admin, is_operator=False)
+    target = _ClusterTarget(server, opened, options, DumpResult(server.clock), is_empty=False)
+    new_rules = await import_carried_rules(target, order, is_admin=is_admin)
+    await opened.rules_file.finish()
+    return new_rules
 
 
 async def run_writes(
@@ -71,10 +87,11 @@ class _ClusterTarget(CatalogTarget):
     def __init__(
         self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult, is_empty: bool
     ) -> None:
-        super().__init__(opened.indexes)
+        super().__init__(opened.indexes, opened.database)
+        self._server = server
+        self._opened = opened
         self._state = server.state
         self._name = opened.name
-        self._database = opened.database
         self._replaces = options.replaces
         self._subscriptions = opened.subscriptions
         self._record = RecordImport(server, opened.name, options, result, is_empty)
@@ -96,6 +113,24 @@ class _ClusterTarget(CatalogTarget):
     async def put_record_part(self, name: str, value: Any) -> None:
         await self._record.put(name, value)
 
+    async def refuse_rules(self, new_rules: list[UniqueRule]) -> None:
+        refuse_new_rules(self._state.records.shared(self._name), new_rules)
+
+    async def change_catalog(self, change: CatalogChange) -> None:
+        await apply_change(self._state.records, self._name, change)
+
+    async def wait_for_rule(self, rule: UniqueRule) -> None:
+        if (instance := self._opened.shard.instance) is not None:
+            await wait_for_shards(self._server.databases, self._opened, instance.shards, rule.name)
+            return
+        await self._server.databases.catch_up(self._name)
+        await self._opened.unique.suspected_duplicates(rule.name)  # Its probe follows all earlier writes.
+
+    async def scan[Result](self, collection: str, read: Callable[[Iterator[tuple[str, bytes]]], Result]) -> Result:
+        if self._opened.shard.instance is None:
+            return await super().scan(collection, read)
+        return await scan_shards(self._server, self._name, collection, read)
+
     async def put_subscription(self, state: Mapping[str, Any]) -> None:
         await self._subscriptions.put_imported(state)
 
@@ -115,7 +150,7 @@ class _ClusterTarget(CatalogTarget):
             if json is None:
                 outcome = await values.delete(self._name, key, index)
             else:
-                self._database.admission.check_size()
+                self.database.admission.check_size()
                 outcome = await values.put(self._name, key, index, *value_of(json.encode()))
             if outcome.successful:
                 return

@@ -9,11 +9,14 @@ repeats on its own `DumpResult`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import aclosing
 from typing import Any, Final
 
-from pynori_core.documents import DocumentSnapshot
+import msgspec
+from pynori_core.documents import DocumentSnapshot, key_of
 
+from pynori.dumps.elements import metadata_of
 from pynori.dumps.export_items import ITEM_SECTIONS, ItemExport
 from pynori.dumps.exporting import gathered
 from pynori.dumps.options import DumpOptions
@@ -95,6 +98,25 @@ class JoinedSections:
         if self._pull is not None:
             self._pull.cancel()  # so that the thread does not wait for ever
         await close_streams(self._streams)
+
+
+async def scan_shards[Result](
+    server: Server, database: str, collection: str, read: Callable[[Iterator[tuple[str, bytes]]], Result]
+) -> Result:
+    """Do what `CatalogTarget.scan` does, with a snapshot of all shards."""
+    options = DumpOptions(
+        frozenset({"Documents"}), collections=frozenset({key_of(collection)}), include_artificial=True
+    )
+
+    def documents(texts: Iterator[bytes]) -> Iterator[tuple[str, bytes]]:
+        for text in texts:  # A comma precedes each document.
+            for json in map(bytes, msgspec.json.decode(b"[%b]" % text[1:], type=list[msgspec.Raw])):
+                metadata = metadata_of(json)
+                if options.has_collection(metadata.collection_name):  # A dump adds HiLo documents.
+                    yield metadata.id, json
+
+    async with aclosing(await JoinedSections.open(server, database, options, DumpResult(server.clock))) as joined:
+        return await asyncio.to_thread(read, documents(joined.sections()["Docs"]))
 
 
 class _RecordingResult(DumpResult):

@@ -1,0 +1,171 @@
+"""The member `@rules`, in which an export as JSON lines carries the catalog entries and schemas of its collections.
+
+It is in the `@metadata` of the first line, where no reader takes it for a document or for data. It describes the file,
+so it is never stored with that document. `pynori/importer/FORMAT.md` has the format.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from pynori import limits
+from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog, CatalogEntry
+from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
+
+MEMBER: Final = "@rules"
+FORMAT: Final = 1
+SCHEMAS: Final = "SchemaValidation"
+VALIDATORS: Final = "ValidatorsPerCollection"
+_QUOTED_MEMBER: Final = f'"{MEMBER}"'.encode()
+_ADVICE: Final = "Export a dump, which keeps them, or use --no-rules."
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class CarriedSchema(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
+    schema: str
+    disabled: bool = False
+
+
+class _Versioned(msgspec.Struct, rename="pascal"):
+    format: int
+
+
+class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """The value of the member. It is false if it has nothing to carry."""
+
+    format: int = FORMAT
+    catalog: Catalog = Catalog()
+    schemas: Mapping[str, CarriedSchema] = {}  # by the name of the collection
+
+    def __bool__(self) -> bool:
+        return bool(self.catalog.collections or self.schemas)
+
+    @classmethod
+    def of_record(cls, record: Mapping[str, Any], collection: str) -> CarriedRules:
+        """Return what an export of a collection carries, or of the whole database for an empty name."""
+        configuration = record.get(SCHEMAS) or {}
+        schemas = {
+            name: CarriedSchema(stored["Schema"], bool(configuration.get("Disabled") or stored.get("Disabled")))
+            for name, stored in (configuration.get(VALIDATORS) or {}).items()
+            if isinstance(stored, Mapping) and stored.get("Schema")
+        }
+        entries = Catalog.of(record.get(CATALOG)).collections
+        catalog = Catalog(collections={key: entry for key, entry in entries.items() if _matters(entry)})
+        rules = cls(FORMAT, catalog, schemas)
+        return rules.only(collection) if collection else rules
+
+    @classmethod
+    def from_json(cls, json: bytes) -> CarriedRules:
+        """Read the member. Raises InvalidArgument and LimitExceeded."""
+        try:
+            version = msgspec.json.decode(json, type=_Versioned).format
+            if version != FORMAT:
+                raise InvalidArgument(f"it has format {version}, but this release reads format {FORMAT}")
+            rules = msgspec.json.decode(json, type=cls)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise InvalidArgument(f"it is malformed: {error}") from None
+        Catalog.of(rules.catalog.to_json()).validate()
+        return rules
+
+    def to_record(self) -> dict[str, Any]:
+        """Return the fields that a dump's database record would have."""
+        record: dict[str, Any] = {}
+        if self.catalog.collections:
+            record[CATALOG] = self.catalog.to_json()
+        if self.schemas:
+            record[SCHEMAS] = {"Disabled": False, VALIDATORS: msgspec.to_builtins(self.schemas)}
+        return record
+
+    def only(self, collection: str) -> CarriedRules:
+        schemas = {name: schema for name, schema in self.schemas.items() if to_lower(name) == to_lower(collection)}
+        return CarriedRules(FORMAT, self.catalog.only(collection), schemas)
+
+    def moved(self, source: str, target: str) -> CarriedRules:
+        """Return the rules of the collection `source` as those of `target`."""
+        own = self.only(source)
+        if to_lower(source) == to_lower(target):
+            return own
+        entries = {to_lower(target): _entry_for(target, entry) for entry in own.catalog.collections.values()}
+        schemas = {target: next(iter(own.schemas.values()))} if own.schemas else {}
+        return CarriedRules(FORMAT, Catalog(collections=entries), schemas)
+
+    def merged(self, other: CarriedRules) -> CarriedRules:
+        """Return the rules of two exports together. Raises InvalidArgument if they disagree."""
+        own_schemas = {to_lower(name): schema for name, schema in self.schemas.items()}
+        schemas = dict(self.schemas)
+        for name, schema in other.schemas.items():
+            if to_lower(name) not in own_schemas:
+                schemas[name] = schema
+            elif own_schemas[to_lower(name)] != schema:
+                raise InvalidArgument(f"an earlier line has another schema for '{name[:100]}'")
+        return CarriedRules(FORMAT, self.catalog.merged(other.catalog), schemas)
+
+
+def _matters(entry: CatalogEntry) -> bool:
+    """Return whether an entry has more than a class without relatives, which the next put records again."""
+    classes = entry.classes
+    has_relatives = len(classes.bases) > 1 or classes.ancestors or classes.former_bases or classes.marks
+    return bool(entry.declarations or classes.former_names or has_relatives)
+
+
+def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
+    rules = {rule.name: replace(rule, collection=collection) for rule in entry.rules}
+    return replace(
+        entry,
+        rules=tuple(rules.values()),
+        unchecked=tuple(rule.name for name, rule in rules.items() if name in entry.unchecked),
+        indexes=tuple(replace(index, collection=collection) for index in entry.indexes),
+    )
+
+
+def with_rules(lines: Iterable[bytes], rules: CarriedRules) -> Iterator[bytes]:
+    """Yield the lines of an export with its rules. Raises InvalidArgument before the first if it cannot have them."""
+    rest = map(without_members, lines)
+    if rules:
+        yield with_member(next(rest, b""), rules)
+    yield from rest
+
+
+def with_member(line: bytes, rules: CarriedRules) -> bytes:
+    """Return the first line of an export, which is b"" if it has none, with the rules. Raises InvalidArgument."""
+    members = _decode_members(line or b"{}")
+    if "@metadata" not in members:
+        raise InvalidArgument(f"JSON lines carry the rules in their first document, but there is none. {_ADVICE}")
+    metadata = {**_decode_members(members["@metadata"]), MEMBER: rules}
+    carrier = msgspec.json.encode({**members, "@metadata": metadata})
+    if len(carrier) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+        raise InvalidArgument(f"JSON lines carry the rules in their first document, but that is too large. {_ADVICE}")
+    return carrier
+
+
+def without_members(text: bytes) -> bytes:
+    """Return lines without rules that a client has stored with a document, which an import would take for current."""
+    if _QUOTED_MEMBER not in text:
+        return text
+    return b"\n".join(map(_without_member, text.split(b"\n")))
+
+
+def _without_member(line: bytes) -> bytes:
+    if _QUOTED_MEMBER not in line:
+        return line
+    members = _decode_members(line)
+    metadata = _decode_members(members.get("@metadata", b"{}"))
+    if metadata.pop(MEMBER, None) is None:
+        return line
+    return msgspec.json.encode({**members, "@metadata": metadata})
+
+
+class RulesOrder(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """What an import asks of its target, and the body of `POST /import/rules`."""
+
+    rules: CarriedRules
+    is_dry_run: bool = False  # Only refuse what cannot be stored. An import asks so before it writes a document.
+    replaces: bool = False  # The rules may replace a schema, and bind documents that the file does not have.
+    # For a dry run: how many of the stored documents the file has too, by the lower-case name of their collection.
+    known_counts: Mapping[str, int] = {}

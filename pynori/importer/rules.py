@@ -1,0 +1,98 @@
+"""Collects the rules that the rows of an export carry (`documents/export/rules.py`), and gives them to the target.
+
+The target is asked twice. Before anything is written, it refuses rules that it could not take. After the last row it
+stores them, as it does those of a dump, so that a schema does not reject a document that is older than it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from pynori.documents.export.rules import MEMBER, CarriedRules, RulesOrder
+from pynori.errors import BadRequest, LimitExceeded
+from pynori.importer.contents import collection_of
+from pynori.importer.cover import Cover
+from pynori.importer.duplicates import find_duplicate
+from pynori.importer.options import ImportOptions
+from pynori.importer.plan import Plan, Step
+from pynori.importer.rows import BrokenFile, excerpt
+from pynori.importer.target import Refused, Target
+from pynori.letters import to_lower
+from pynori.text.filters import lower
+
+WITHOUT_RULES = "To import only the documents, use --no-rules."
+_SOURCES_MAX = 10_000  # collections that are remembered; a file with more cannot be moved into one with its rules
+
+
+class FileRules:
+    """The rules of one file. Any row may have some, because exports can be concatenated or sorted."""
+
+    def __init__(self, options: ImportOptions) -> None:
+        self._options = options
+        self._carried = CarriedRules()
+        self._sources: set[str] = set()  # the collections that the rows name, in lower case, if they get another
+
+    def add(self, member: bytes, line: int) -> None:
+        """Take the member of a row. Raises BrokenFile."""
+        if self._options.no_rules:
+            return
+        try:
+            self._carried = self._carried.merged(CarriedRules.from_json(member))
+        except (BadRequest, LimitExceeded) as error:
+            reason = str(error).rstrip(".")
+            raise BrokenFile(f"{MEMBER} in line {line} cannot be imported: {reason}. {WITHOUT_RULES}") from None
+
+    def note_source(self, collection: str) -> None:
+        """Note the collection of a row that `--collection` overrides. The database's own ones have no rules."""
+        if not collection.startswith("@") and len(self._sources) < _SOURCES_MAX:
+            self._sources.add(to_lower(collection))
+
+    @property
+    def are_present(self) -> bool:
+        return bool(self._carried)
+
+    def chosen(self) -> CarriedRules:
+        """Return the rules for the target, once all rows are read. Raises BrokenFile."""
+        collection = self._options.collection
+        if collection is None or not self._carried:
+            return self._carried
+        bound = sorted(source for source in self._sources if self._carried.only(source))
+        if not bound:
+            return CarriedRules()
+        if len(self._sources) > 1:
+            raise BrokenFile(
+                f"--collection joins several collections, so the rules of {excerpt(bound[0])} would bind the others "
+                f"too. Nothing was stored. {WITHOUT_RULES}"
+            )
+        return self._carried.moved(bound[0], collection)
+
+
+def check_rules(rules: CarriedRules, options: ImportOptions, plan: Plan, target: Target, cover: Cover) -> None:
+    """Raise BrokenFile if the target could not take the rules after the plan, or what it raises for lack of rights."""
+    known_counts = Counter(collection_of(step.body) for step in _documents(plan) if step.is_done or step.expected != "")
+    try:
+        new_rules = target.import_rules(RulesOrder(rules, True, options.replace or options.merge, known_counts))
+    except Refused as error:
+        raise BrokenFile(str(error)) from None
+    for rule in new_rules:
+        collection = lower(rule.collection)
+        rows = ((str(step.line), step.body) for step in _documents(plan) if collection_of(step.body) == collection)
+        if lines := find_duplicate(rule, rows, cover):
+            raise BrokenFile(
+                f"lines {lines[0]} and {lines[1]} have the same value under the file's unique rule '{rule.name}'. "
+                f"Nothing was stored. Change or remove one of them. {WITHOUT_RULES}"
+            )
+
+
+def store_rules(rules: CarriedRules, options: ImportOptions, target: Target) -> None:
+    """Have the target store the rules. Raises BrokenFile if it refuses one."""
+    try:
+        target.import_rules(RulesOrder(rules, replaces=options.replace or options.merge))
+    except Refused as error:
+        raise BrokenFile(str(error)) from None
+
+
+def _documents(plan: Plan) -> Iterator[Step]:
+    for segment in plan.segments():
+        yield from (step for step in segment.steps if not step.reason and not step.extension)

@@ -1,0 +1,208 @@
+"""JSON lines carry the catalog entries and the schemas of their collections, and an import checks the unique rules."""
+
+import gzip
+import json
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from click.testing import CliRunner
+
+import pynori
+from pynori.cli.main import cli
+from pynori.client.http import HttpClient, RequestFailed
+from pynori.errors import DuplicateValue, SchemaViolation
+from pynori.importer import run as importer_run
+from tests.api.test_verbs import run
+
+RULE = "Unique/Users/email"
+
+
+class Place(NamedTuple):
+    address: str
+    options: list[str]
+
+
+@pytest.fixture(params=["folder", "server"])
+def place(request, tmp_path: Path, monkeypatch) -> Place:
+    """An empty database. The folder `source` beside it has rules, and `users.jsonl` is its export."""
+    monkeypatch.chdir(tmp_path)
+    fill("source")
+    run("export", "--folder", "source", "--output", "users.jsonl")
+    if request.param == "folder":
+        pynori.open("target").close()
+        return Place("target", ["--folder", "target"])
+    url = request.getfixturevalue("url")
+    server_url, _, name = url.rpartition("/")
+    return Place(url, ["--url", server_url, "--database", name])
+
+
+def fill(address: str, name: str = "Users") -> None:
+    with pynori.open(address) as db:
+        users = db.collection(name, unique=["email"], indexes=["age"])
+        users.put({"is_older_than_the_schema": True}, id=1)
+        users.put({"email": "ada"}, id=2)
+        users.set_schema({"required": ["email"]})
+
+
+def assert_enforced(address: str, name: str = "Users") -> None:
+    with pynori.open(address) as db:
+        assert db.catalog()[name] == ({f"Unique/{name}/email": ("email",)}, {f"Values/{name}/age": ("age",)})
+        assert not db.backend.catalog().entry(name).unchecked
+        assert db.collections()[name] >= 2
+        assert not any("@rules" in document.metadata for document in db.scan())
+        for document, error in (({"email": "ada"}, DuplicateValue), ({}, SchemaViolation)):
+            with pytest.raises(error):
+                db.collection(name).put(document)
+
+
+def assert_refused(place: Place, file: str, cause: str, *options: str) -> None:
+    def state():
+        with pynori.open(place.address) as db:
+            return db.collections(), db.catalog()
+
+    before = state()
+    message = run("import", file, *place.options, *options, code=1).stderr
+    assert cause in message and "--no-rules" in message
+    assert state() == before
+
+
+def test_unique_fields_and_schemas_are_not_lost_by_an_export_and_an_import(place):
+    run("import", "users.jsonl", *place.options)
+    assert_enforced(place.address)
+    run("import", "users.jsonl", *place.options)
+    exported = run("export", *place.options)
+    assert ["@rules" in json.loads(line)["@metadata"] for line in exported.stdout.splitlines()][:2] == [True, False]
+    assert "not exported" not in exported.stderr
+    piped = gzip.compress(exported.stdout_bytes)
+    assert CliRunner().invoke(cli, ["import", "-", "--folder", "piped", "--create"], input=piped).exit_code == 0
+    assert_enforced("piped")
+
+
+def test_the_routes_carry_the_rules_too(url, server, tmp_path):
+    fill(url)
+    path = "/databases/" + url.rpartition("/")[2]
+    with HttpClient(server.url) as client, server.database() as name:
+        assert b"@rules" not in client.request("GET", f"{path}/export?no-rules=true")
+        client.request("POST", f"/databases/{name}/import", client.request("GET", f"{path}/export"))
+        assert_enforced(f"{server.url}/{name}")
+        with pytest.raises(RequestFailed, match="malformed"):
+            client.request("POST", f"{path}/import/rules", b'{"Rules": 1}')
+
+
+@dataclass
+class Note:
+    text: str
+
+
+@dataclass
+class Animal:
+    name: str
+
+
+@dataclass
+class Dog(Animal):
+    pass
+
+
+def test_only_classes_with_relatives_are_carried(place):
+    with pynori.open(place.address) as db:
+        db.collection(Note).put(Note("plain"))
+    assert "@rules" not in run("export", *place.options).stdout
+    with pynori.open(place.address) as db:
+        db.collection(Animal).put_many([Animal("Tom"), Dog("Rex")])
+        classes = db.backend.catalog().entry("Animals").classes
+    run("export", *place.options, "--output", "animals.jsonl")
+    run("import", "animals.jsonl", "--folder", "animals", "--create")
+    with pynori.open("animals") as db:
+        assert classes.marks and db.backend.catalog().entry("Animals").classes == classes
+
+
+def test_the_rules_follow_their_collection_on_both_sides(place):
+    fill("source", "Staff")
+    run("export", "--folder", "source", "--output", "all.jsonl")
+    assert_refused(place, "all.jsonl", "joins several collections", "--collection", "People")
+    run("export", "--folder", "source", "--collection", "staff", "--output", "staff.jsonl")
+    assert "Users" not in Path("staff.jsonl").read_text()
+    run("import", "staff.jsonl", *place.options, "--collection", "People", "--new-ids")
+    assert_enforced(place.address, "People")
+    with pynori.open(place.address) as db:
+        assert list(db.catalog()) == ["People"]
+
+
+def test_concatenated_exports_bring_the_rules_of_both(place):
+    fill("other", "Staff")
+    Path("both.jsonl").write_text(Path("users.jsonl").read_text() + run("export", "--folder", "other").stdout)
+    run("import", "both.jsonl", *place.options)
+    assert_enforced(place.address)
+    assert_enforced(place.address, "Staff")
+
+
+@pytest.mark.parametrize("options", [[], ["--collection", "Users", "--new-ids"]])
+def test_an_import_that_was_interrupted_before_the_rules_is_resumed(place, monkeypatch, options):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(importer_run, "store_rules", interrupt)
+        run("import", "users.jsonl", *place.options, *options, code=130)
+    run("import", "users.jsonl", *place.options, *options)
+    assert_enforced(place.address)
+
+
+def test_rules_that_cannot_be_imported_stop_the_import_before_it_writes(place):
+    text = Path("users.jsonl").read_text()
+    Path("later.jsonl").write_text(text.replace('"@rules":{"Format":1', '"@rules":{"Format":2'))
+    assert_refused(place, "later.jsonl", "format 2")
+    Path("twice.jsonl").write_text(text + '{"email":"ada","@metadata":{"@collection":"Users","@id":"users/3"}}\n')
+    assert_refused(place, "twice.jsonl", "lines 2 and 3")
+    with pynori.open(place.address) as db:
+        db.collection("Users").put({"email": "bob"}, id=9)
+    assert_refused(place, "users.jsonl", f"may break its new unique rule '{RULE}'")
+    with pynori.open(place.address) as db:
+        db.collection("Users").set_schema({"type": "object"})
+    assert_refused(place, "users.jsonl", "would replace the rule of 'Users'")
+    run("import", "users.jsonl", *place.options, "--replace")
+    assert_enforced(place.address)
+
+
+def test_no_way_without_the_rules_stores_their_member(place):
+    assert "@rules" not in run("export", "--folder", "source", "--no-rules").stdout
+    run("import", "users.jsonl", *place.options, "--no-rules")
+    with pynori.open(place.address) as db:
+        first_line = json.loads(Path("users.jsonl").read_text().splitlines()[0])
+        db.put("users/7", first_line)
+        db.collection("Users").put(first_line, id=8)
+        assert db.catalog() == {} and not any("@rules" in document.metadata for document in db.scan())
+
+
+def test_a_member_that_another_client_has_stored_is_not_exported(url, server):
+    name = url.rpartition("/")[2]
+    with HttpClient(server.url) as client:
+        client.request("PUT", f"/databases/{name}/docs?id=a", b'{"@metadata": {"@rules": {"Format": 1}}}')
+        assert b"@rules" not in client.request("GET", f"/databases/{name}/export")
+    assert "@rules" not in run("export", "--url", server.url, "--database", name).stdout
+
+
+def test_rules_without_a_document_to_carry_them_are_refused(place):
+    with pynori.open(place.address) as db:
+        db.collection("Users", unique=["email"])
+    assert "--no-rules" in run("export", *place.options, "--output", "empty.jsonl", code=1).stderr
+    assert not Path("empty.jsonl").exists()
+    run("export", *place.options, "--no-rules")
+
+
+@pytest.mark.parametrize(("file", "code"), [("users.ravendbdump", 6), ("users.jsonl", 1)])
+def test_replace_does_not_install_a_unique_rule_over_duplicates(place, file, code):
+    run("export", "--folder", "source", "--output", file)
+    with pynori.open(place.address) as db:
+        db.collection("Users").put({"email": "ada"}, id=9)
+    message = run("import", file, *place.options, "--replace", code=code).stderr
+    assert all(word in message for word in (RULE, "'users/2'", "'users/9'"))
+    with pynori.open(place.address) as db:
+        assert db.catalog()["Users"].unique == {}
+        db.collection("Users").delete(9)
+        db.collection("Users").set_schema({})  # The imported one would refuse the document that is older than it.
+    run("import", file, *place.options, "--replace")
+    assert_enforced(place.address)
