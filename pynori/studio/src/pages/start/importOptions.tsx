@@ -58,6 +58,7 @@ export const OPTIONS: FieldSpec[] = [
   { name: "new-ids", label: "New ids for all rows", type: "checkbox" },
   { name: "plain-json", label: "Keep MongoDB's wrappers", type: "checkbox" },
   { name: "allow-partial", label: "Accept stale or partial query results", type: "checkbox" },
+  { name: "no-rules", label: "Ignore the rules of an export", type: "checkbox" },
   { name: "start-over", label: "Ignore earlier runs", type: "checkbox" },
 ];
 
