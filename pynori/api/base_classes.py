@@ -1,8 +1,11 @@
-"""Decides what a class makes of the *unmarked* documents of a collection, given the catalog's `ClassRecord`.
+"""Decides which documents of a collection are those of a class, given the catalog's `ClassRecord`.
 
 **Invariant:** an unmarked document is treated as if it had the mark of the collection's *base class*. Where neither the
 record nor the name of the collection tells which class that is, it is refused. A class that has no relatives is exempt:
 nothing tells it from a renamed base class, or from a view that the program has asked for by the collection's name.
+
+A marked document is never read as a relative of its class, nor by a class that shares its collection with others and
+does not know the mark.
 
 Which class may store unmarked objects thus follows from the program's text, and never from the order of writes.
 
@@ -45,6 +48,26 @@ def find_unmarked(model: Model[Any], collection: str, record: ClassRecord, is_de
         return OWN
     has_relatives = ancestors_of(model.shapes) or is_in_union(shape.of)
     return UNKNOWN if has_relatives or is_among(shape, {*record.marks, *record.ancestors}) else OWN
+
+
+class Standing(NamedTuple):
+    """What a collection's record means for one class."""
+
+    unmarked: Unmarked = UNKNOWN
+    is_member: bool = False  # The collection is meant to have objects of the class.
+    is_exclusive: bool = True  # It is one class among others, so a mark that the program does not know is not its own.
+    other_marks: frozenset[str] = frozenset()  # the recorded ones of the classes whose documents it leaves out
+
+
+def find_standing(model: Model[Any], collection: str, record: ClassRecord, is_declared: bool) -> Standing:
+    unmarked = find_unmarked(model, collection, record, is_declared)
+    if len(model.shapes) > 1:
+        return Standing(unmarked, is_member=True, is_exclusive=False)
+    is_admitted = _is_admitted(model, record)
+    is_exclusive = is_admitted or not unmarked.is_own
+    other_marks = frozenset(record.marks) - model.own_names()
+    is_member = is_admitted or is_declared or unmarked.is_own
+    return Standing(unmarked, is_member, is_exclusive, other_marks if is_exclusive else other_marks & model.relatives())
 
 
 def _under_known_base(model: Model[Any], names: set[str], is_member: bool) -> Unmarked | None:

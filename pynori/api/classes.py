@@ -23,12 +23,11 @@ from pynori.api.hidden_values import with_former_names
 from pynori.api.homes import Homes
 from pynori.api.inline import require_thread
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.marks import CLASS
+from pynori.api.mapping.marks import CLASS, can_be_marked
 from pynori.api.mapping.relatives import ancestors_of, tag_of
 from pynori.api.mapping.shapes import Shape, shape_of
 from pynori.api.models import ClassModel, Model, model_of
 from pynori.api.names import NAMES_CACHED, folded
-from pynori.api.values import registered
 from pynori.documents.catalog import CatalogChange
 from pynori.documents.classes import ClassRecord, FormerName, distinct
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationCanceled, PynoriError
@@ -65,7 +64,7 @@ class Classes:
     ) -> Model[Any]:
         """Return the model of a class in a collection, which is its default one for None."""
         collection = name or model.collection or ""
-        if not isinstance(model, ClassModel) or not all(map(_can_be_marked, model.shapes)):
+        if not isinstance(model, ClassModel) or not all(map(can_be_marked, model.shapes)):
             if base is not None or subclasses:
                 raise InvalidArgument(
                     f"base= and subclasses= need a class that can have a mark, got {model.kind!r:.60}"
@@ -84,6 +83,12 @@ class Classes:
                 other.reset(base if _is_related(other, base) else None)
         return placed
 
+    def opened_for(self, value: object, collection: str) -> Any:
+        """Return the class or union with which the program has opened a collection for an object, or else its class."""
+        opened = [model for model in self._models_of(collection) if model.takes(value)]
+        exact = (model for model in opened if model.kind is type(value))
+        return next((model.kind for model in (*exact, *opened)), type(value))
+
     def forget(self, *collections: str) -> None:
         """Have the next calls ask the catalog again, since the records of these collections may have moved."""
         self._former_names.clear()
@@ -100,6 +105,8 @@ class Classes:
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
             refuse_namesake(model.shapes[0], model.name, record, writes=use is not Use.READ)
         record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
+        for other in self._models_of(model.name):
+            record = _with_marks(record, other.companions)
         return record if model.declared_base is None else _with_declared_base(record, model.declared_base)
 
     def _wanted(self, model: CollectionModel[Any], use: Use, record: ClassRecord) -> ClassRecord:
@@ -133,7 +140,7 @@ class Classes:
 
     def admit(self, model: CollectionModel[Any], kind: type) -> None:
         """Record a subclass, before its first object is stored. Raises InvalidArgument if nothing declares it."""
-        if (shape := shape_of(kind)) is None or not _can_be_marked(shape):
+        if (shape := shape_of(kind)) is None or not can_be_marked(shape):
             return
         record = self._look_up(model.name)
         if is_among(shape, (*record.marks, *record.base_names)):
@@ -163,9 +170,13 @@ class Classes:
         The name "" stands for all collections.
         """
         if (names := self._former_names.get(folded(collection))) is None:
-            records = [entry.classes for entry in self._database.backend.catalog(collection).collections.values()]
-            records += (with_former_names(ClassRecord(), model, False) for model in self._models_of(collection))
-            names = distinct(name for record in records for name in record.former_names)
+            entries = self._database.backend.catalog(collection).collections.values()
+            record = ClassRecord(
+                former_names=distinct(name for entry in entries for name in entry.classes.former_names)
+            )
+            for model in self._models_of(collection):
+                record = with_former_names(record, model, drops_others=False)
+            names = record.former_names
             self._former_names.put(folded(collection), names)
         return names
 
@@ -208,12 +219,6 @@ def _with_declared_base(record: ClassRecord, base: type) -> ClassRecord:
 
 def _with_marks(record: ClassRecord, classes: Iterable[type]) -> ClassRecord:
     return replace(record, marks=distinct((*record.marks, *(mark for kind in classes for mark in marks_of(kind)))))
-
-
-def _can_be_marked(shape: Shape) -> bool:
-    is_tagged_struct = shape.library == "msgspec" and shape.of.__struct_config__.tag is not None
-    has_own_form = shape.root is not None or CLASS in shape.by_name or registered(shape.of)
-    return not (shape.library == "typed dict" or is_tagged_struct or has_own_form)
 
 
 def _is_related(model: Model[Any], base: object) -> bool:

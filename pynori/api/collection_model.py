@@ -12,10 +12,11 @@ from typing import Any, Protocol
 
 import msgspec
 
-from pynori.api.base_classes import OWN, UNKNOWN, Unmarked, find_unmarked, note_recorded_union
-from pynori.api.document import Members, members_of
+from pynori.api.base_classes import OWN, UNKNOWN, Standing, Unmarked, find_standing, note_recorded_union
+from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS, mark_to_store
+from pynori.api.mapping.relatives import viewed_by
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import ClassModel, model_of
 from pynori.api.records import Stored
@@ -63,13 +64,15 @@ class CollectionModel[T](ClassModel[T], Locked):
             self.is_named |= is_named
             self.subclasses = distinct((*self.subclasses, *subclasses))
 
+    def takes(self, value: object) -> bool:
+        return isinstance(value, self._classes)
+
     def reset(self, declared_base: type | None) -> None:
         """Have the next call ask the catalog."""
         with self._lock:
             self.declared_base = declared_base
-            self._unmarked = UNKNOWN
-            self._has_marked_relatives = False  # according to the record
-            self._use = Use.NONE  # for which `_unmarked` was looked up
+            self._standing = Standing()
+            self._use = Use.NONE  # for which `_standing` was looked up
             self._reads_whole = None
             # This keeps `usual_text` from its fast path until `members` has been called.
             self._has_good_aliases = False
@@ -86,14 +89,21 @@ class CollectionModel[T](ClassModel[T], Locked):
     def _look_up(self, use: Use) -> None:
         record = self._recorder.record_use(self, use)
         note_recorded_union(self._plain, record)
-        unmarked = find_unmarked(self, self.name, record, is_declared=self.declared_base is not None)
+        standing = find_standing(self._plain, self.name, record, is_declared=self.declared_base is not None)
+        # The loader takes a relative's document if that has all fields of the class.
+        may_load_others = standing.is_exclusive or bool(viewed_by(self.shapes[0]))
         with self._lock:
             if use >= self._use:
-                self._has_marked_relatives = not self.relatives().isdisjoint(record.marks)
-                self._unmarked = unmarked
+                self._standing = standing
                 self._use = use
-                self._reads_whole = self._plain._reads_whole if unmarked == OWN else None
+                self._reads_whole = (
+                    self._plain._reads_whole if standing.unmarked == OWN and not may_load_others else None
+                )
                 self._has_good_aliases = use is Use.STORE
+
+    @property
+    def _unmarked(self) -> Unmarked:
+        return self._standing.unmarked
 
     def _class_of_unmarked(self, id: str) -> Unmarked:
         """Raises DocumentDoesNotFit if it is unknown, even after asking the catalog again."""
@@ -111,11 +121,48 @@ class CollectionModel[T](ClassModel[T], Locked):
 
     @property
     def is_partial(self) -> bool:
-        return len(self.shapes) == 1 and (not self.owns_unmarked or self._has_marked_relatives)
+        return len(self.shapes) == 1 and (not self.owns_unmarked or bool(self._standing.other_marks))
 
     @property
     def is_prepared(self) -> bool:
         return self._use is not Use.NONE and self._unmarked != UNKNOWN
+
+    # ---- marked documents
+
+    def relatives(self) -> set[str]:
+        return super().relatives() | self._standing.other_marks
+
+    def is_foreign(self, stored: Stored) -> bool:
+        """Raises DocumentDoesNotFit if that is in doubt."""
+        mark = self._other_class_name(stored)
+        if mark is None or (mark not in self._plain.relatives() and self._plain.is_foreign(stored)):
+            return super().is_foreign(stored)
+        return self._leaves_out(mark, stored.id)
+
+    def _leaves_out(self, mark: str, id: str) -> bool:
+        """Return whether a mark other than its own ones is that of another class. Raises DocumentDoesNotFit."""
+        self.prepare()
+        if self._is_in_doubt(mark):
+            self._look_up(self._use)
+        if self._is_in_doubt(mark):
+            raise _misfit(
+                id,
+                f"document '{id}' has the mark {mark!r}, and it is not known whether that means {self._title}. If that "
+                "class was renamed, use @pynori.marked(formerly=...). If both share the collection, declare them with "
+                "subclasses=. For a view, use Results.of().",
+            )
+        return mark in self.relatives()
+
+    def _is_in_doubt(self, mark: str) -> bool:
+        standing = self._standing
+        if mark in self._plain.relatives():
+            return not standing.is_member and mark in viewed_by(self.shapes[0])
+        return standing.is_exclusive and not (standing.is_member and mark in standing.other_marks)
+
+    def _refuse_other_class(self, members: Members, id: str) -> None:
+        mark = decode(to_json(members[CLASS]))
+        if isinstance(mark, str) and mark not in self.own_names() and self._leaves_out(mark, id):
+            raise _misfit(id, f"document '{id}' is not a valid {self._title}: its class is {mark}")
 
     # ---- reads
 
@@ -134,6 +181,8 @@ class CollectionModel[T](ClassModel[T], Locked):
                 raise self._refusal(id)
             if unmarked.mark:
                 members = {CLASS: unmarked.mark, **members}
+        elif id and CLASS in members and len(self.shapes) == 1:
+            self._refuse_other_class(members, id)
         try:
             return super()._build_object(members, id, what)
         except DocumentDoesNotFit as error:

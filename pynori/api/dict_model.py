@@ -60,6 +60,11 @@ class Model[T]:
         """As `prepare` for a write, but also record the class if it is a base class. `members` calls this."""
 
     @property
+    def companions(self) -> tuple[type, ...]:
+        """The classes that opening it declares for its collection: its `subclasses`, and the members of a union."""
+        return (*self.subclasses, *(shape.of for shape in self.shapes if len(self.shapes) > 1))
+
+    @property
     def owns_unmarked(self) -> bool:
         """Whether the documents without a mark are objects of the class itself."""
         return True

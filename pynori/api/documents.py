@@ -44,7 +44,7 @@ from pynori.api.values import to_json
 from pynori.api.write_order import stop_if_cancelled
 from pynori.documents.edits import Plan
 from pynori.documents.numbers import id_prefix
-from pynori.errors import DocumentDoesNotExist, DocumentDoesNotFit, InvalidArgument, InvalidJson
+from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -454,13 +454,7 @@ class Documents[T]:
 
     def is_of_relative(self, stored: Stored) -> bool:
         """Return whether a class that stands for a part of the collection has to leave out a document."""
-        if not (self.model.is_partial and self.model.is_foreign(stored)):
-            return False
-        try:
-            self.model.read(stored)  # A view can.
-        except DocumentDoesNotFit:
-            return True
-        return False
+        return self.model.is_partial and self.model.is_foreign(stored)
 
     def require_readable_key(self, stored: Stored) -> None:
         """Raise DocumentDoesNotFit before an update whose result could not be read because of its key."""

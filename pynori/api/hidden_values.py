@@ -27,9 +27,16 @@ _PATH_COUNT_MAX: Final = 10_000  # Classes that refer to each other have exponen
 
 
 def with_former_names(record: ClassRecord, model: Model[Any], drops_others: bool) -> ClassRecord:
-    """Add the former names of a class. With `drops_others`, they replace the recorded ones of its fields."""
+    """Add the former names of a class. With `drops_others`, they replace the recorded ones of its fields.
+
+    A name that the class has given to another field is dropped in any case.
+    """
     fields = _fields_by_path(model.kind)
-    kept = (name for name in record.former_names if not drops_others or name.path not in fields)
+    kept = (
+        former
+        for former in record.former_names
+        if former.path not in fields or not (drops_others or (*former.path[:-1], former.name) in fields)
+    )
     own = (FormerName(path, name) for path, names in fields.items() for name in names)
     wanted = distinct((*kept, *own))
     return record if set(wanted) == set(record.former_names) else replace(record, former_names=wanted)

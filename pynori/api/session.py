@@ -542,7 +542,9 @@ class Session:
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
-            return self._collection(type(value) if kind is None else collection_of(self._database, type(value), kind))
+            if kind is None:
+                return self._collection(type(value))
+            return collection_of(self._database, self._database.classes.opened_for(value, kind), kind).documents
         if kind is None:
             kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
         if kind is None:

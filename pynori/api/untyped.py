@@ -19,7 +19,7 @@ from pynori.api.document import (
     unwritable,
 )
 from pynori.api.mapping import history
-from pynori.api.names import collection_of_id, plural
+from pynori.api.names import collection_of_id, folded, plural
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
 
@@ -78,6 +78,8 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
         if RULES in metadata:
             body[METADATA] = metadata = {name: part for name, part in dict(metadata).items() if name != RULES}
         is_unnamed = collection is None and "@collection" not in metadata
+        if not is_mapping and id is not None:
+            body = _with_own_mark(body, type(value), collection or collection_of_id(id))
         if is_unnamed and id is not None:
             collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
         if collection is not None:
@@ -89,6 +91,15 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
 
 _TEXTS = (bytes, bytearray, memoryview, str)
 _MAPPINGS = (dict, Mapping)  # `isinstance` is much faster for dict than for Mapping.
+
+
+def _with_own_mark(members: Members, kind: type, collection: str | None) -> Members:
+    """Add the mark that a typed collection would store."""
+    from pynori.api.mapping.marks import CLASS, mark_among_relatives  # slow to import
+
+    if collection is None or folded(collection) == folded(plural(kind.__name__)):
+        return members
+    return members if (mark := mark_among_relatives(kind)) is None else {CLASS: mark, **members}
 
 
 def _with_nested_marks(value: Any, text: bytes) -> bytes:

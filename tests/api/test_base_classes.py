@@ -337,6 +337,57 @@ def test_a_subscription_follows_the_collection_that_was_opened(memory):
     assert [post for batch in memory.subscribe("drafts", Post, timeout=0) for post in batch] == [Post(1)]
 
 
+def test_a_program_that_lacks_a_class_leaves_its_documents_alone(memory):
+    paid = {"@class": "Paid", "name": "bob", "cents": 1}
+    admins = memory.collection(Admin, "Users")
+    admins.put(Admin("root"))
+    key = memory.collection("Users").put(paid)
+    with pytest.raises(DocumentDoesNotFit, match="'Paid'"):
+        admins.where().count()
+    recorded = memory.backend.catalog().entry("Users").classes
+    memory.backend.change_catalog(
+        CatalogChange("Users", classes=ClassRecord(marks=("Admin", "Paid")), replaced_classes=recorded)
+    )
+    assert len(admins) == admins.where().update(level=2) == admins.where().delete() == 1
+    assert memory.get(key) == paid
+
+
+def test_a_worker_does_not_claim_the_job_of_a_sibling_with_the_same_fields(db):
+    job = make_dataclass("Job", [("state", str, "new")])
+    mail, sms = (make_dataclass(name, [("to", str, "")], bases=(job,)) for name in ("Mail", "Sms"))
+    key = db.collection(job, subclasses=[mail, sms]).put(sms())
+    mails = db.collection(mail, "Jobs")
+    assert mails.where(mails.fields.state == "new").claim(state="sent") is None
+    assert (len(mails), list(mails)) == (0, [])
+    for call in (mails.get, mails.delete):
+        with pytest.raises(DocumentDoesNotFit, match="Sms"):
+            call(key)
+
+
+def test_a_session_takes_a_declared_subclass_or_member_to_its_collection(memory):
+    users = memory.collection(User, subclasses=[Admin], unique=["name"])
+    entries = memory.collection(Credit | Debit, "Entries")
+    key = memory.transaction(lambda session: session.put(Admin("ada")))
+    assert users[key] == memory.transaction(lambda session: session.get(Admin, key)) == Admin("ada")
+    assert entries[memory.transaction(lambda session: session.put(Debit(1)))] == Debit(1)
+
+
+def test_a_class_does_not_return_to_its_default_collection_in_silence(memory):
+    memory.collection(Post, "Archive")
+    memory.transaction(lambda session: session.put(Post(1)))
+    memory.collection(Post)
+    with pytest.raises(InvalidArgument, match="'Archive' or 'Posts'"):
+        memory.transaction(lambda session: session.put(Post(2)))
+
+
+def test_an_untyped_put_keeps_the_class_of_an_object(memory):
+    users = memory.collection(User, subclasses=[Admin])
+    key = users.put(Admin("root", 2))
+    memory.put(key, users[key])
+    assert users[key] == Admin("root", 2)
+    assert memory.get(memory.put("admins/1", Admin("su")).id) == {"name": "su", "level": 1}
+
+
 def test_an_undeclared_subclass_is_not_stored_with_its_further_fields(db):
     class SignUp(Member):
         password: str
@@ -349,6 +400,7 @@ def test_an_undeclared_subclass_is_not_stored_with_its_further_fields(db):
         lambda: members.put_many([Member(name="eve"), secret]),
         lambda: members.update(key, lambda _: secret),
         lambda: db.transaction(lambda session: session.put(secret, collection=members)),
+        lambda: db.transaction(lambda session: session.put(secret, collection="Members")),
     ]
     for write in writes:
         with pytest.raises(InvalidArgument, match=r"subclasses=\[SignUp\]"):

@@ -304,7 +304,7 @@ def test_an_update_of_many_treats_each_as_the_first(memory: pynori.Database) -> 
     assert memory.get("jobs/c") == {"priority": 1, "extra": 0.5, "tries": 2}
 
 
-def test_a_class_reads_a_sibling_that_has_all_its_fields(db: pynori.Database) -> None:
+def test_a_class_does_not_take_a_sibling_that_has_all_its_fields(db: pynori.Database) -> None:
     class User(pydantic.BaseModel):
         name: str
 
@@ -320,17 +320,14 @@ def test_a_class_reads_a_sibling_that_has_all_its_fields(db: pynori.Database) ->
     key = db.collection(User, subclasses=[StoredUser]).put(StoredUser(name="Ada", password="secret"))
     public, admins = db.collection(PublicUser, "Users"), db.collection(Admin, "Users")
     named = public.where(public.fields.name == "Ada")
-    assert [public.get(key)] == list(public) == list(named) == [PublicUser(name="Ada")]
-    assert (named.count(), public.where().count(), admins.where().count()) == (1, 1, 0)
-    own_key = public.put(PublicUser(name="Ada"))
-    for selection in (named, named.limit(5), public.where(), db.session().where(public)):
-        with pytest.raises(errors.InvalidArgument, match="sibling class"):
-            selection.delete()
-    assert public.delete(own_key) and named.update(name="Bob") == 1
-    assert public.where().claim(name=public.fields.name + "!") == PublicUser(name="Bob!")
-    assert db.collection(User).get(key) == StoredUser(name="Bob!", password="secret")
-    public.update(key, name="Eve")
-    assert db.collection(User).get(key) == StoredUser(name="Eve", password="secret")
+    for call in (lambda: public.get(key), lambda: list(public), named.count, named.delete, lambda: public.delete(key)):
+        with pytest.raises(errors.DocumentDoesNotFit, match=r"Results\.of"):
+            call()
+    assert db.collection(User).where().all().of(PublicUser) == [PublicUser(name="Ada")]
+    assert admins.where().count() == 0
+    public.put(PublicUser(name="Ada"))
+    assert named.count() == named.update(name="Bob") == public.where().delete() == 1
+    assert list(db.collection(User)) == [StoredUser(name="Ada", password="secret")]
     with pytest.raises(errors.DocumentDoesNotFit, match="StoredUser"):
         admins.get(key)
 

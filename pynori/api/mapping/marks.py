@@ -17,11 +17,24 @@ from typing import Any
 
 from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.history import has_declared_mark, marks_of
-from pynori.api.mapping.relatives import class_named, is_view_of, relatives_of
+from pynori.api.mapping.relatives import class_named, has_base, is_in_union, relatives_of, viewed_by
 from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, shape_of
+from pynori.api.values import registered
 
 CLASS = "@class"
 CLASS_SUFFIX = b'@class"'  # Searching JSON for this finds both `@class` and `NAME@class`.
+
+
+def can_be_marked(shape: Shape) -> bool:
+    is_tagged_struct = shape.library == "msgspec" and shape.of.__struct_config__.tag is not None
+    has_own_form = shape.root is not None or CLASS in shape.by_name or registered(shape.of)
+    return not (shape.library == "typed dict" or is_tagged_struct or has_own_form)
+
+
+def mark_among_relatives(kind: type) -> str | None:
+    """Return the mark without which an object could be taken for a relative outside its default collection, if any."""
+    shape = shape_of(kind) if has_base(kind) or is_in_union(kind) else None
+    return marks_of(kind)[0] if shape is not None and can_be_marked(shape) else None
 
 
 def shape_marked(declared: Sequence[Shape], mark: Any, names: Collection[str]) -> Shape:
@@ -137,7 +150,7 @@ def _view_for(declared: Sequence[Shape], mark: str) -> Shape:
     """Return the declared class if it may read an object of another class. Raises ValueError."""
     shape, *others = declared
     if not others and mark in relatives_of(declared):
-        if is_view_of(shape, mark):
+        if mark in viewed_by(shape):
             return shape
     elif not others and not any(has_declared_mark(kind) for member in shape.family() for kind in member.of.__mro__):
         _warn_if_unknown(shape, mark)

@@ -8,8 +8,8 @@ without one.
 Two classes are relatives if they derive from a common base with fields, or are members of one union. A union counts if
 the program has opened a collection for it, or if it has a name in the module of one of its members.
 
-A class is a *view* of a relative that has all of its fields, as `PublicUser` is of `StoredUser`. A view may read that
-relative's documents.
+A class is a *view* of a relative that has all of its fields, as `PublicUser` is of `StoredUser`. In a field, a view
+may read that relative's objects. `collection_model.py` refuses that for whole documents.
 """
 
 from __future__ import annotations
@@ -76,17 +76,16 @@ def relatives_of(declared: Iterable[Shape]) -> set[str]:
     return marks.difference(*map(marks_of, family))
 
 
-def is_view_of(view: Shape, relative: str) -> bool:
-    """Return whether the named relative has all fields of `view`. Members of one union are never views of each
+def viewed_by(view: Shape) -> set[str]:
+    """Return the marks of the relatives that have all fields of a class. Members of one union are never views of each
     other, and a class that is `marked` is never a view.
     """
     if has_declared_mark(view.of):
-        return False
+        return set()
     ancestors = set(view.of.__mro__)
-    if any(relative in marks_of(shape.of) for shape in _families_of(_partners_of(ancestors) - ancestors)):
-        return False
-    siblings = (shape for shape in _families_of(ancestors) if relative in marks_of(shape.of))
-    return any(view.by_name.keys() <= sibling.by_name.keys() for sibling in siblings)
+    wider = (shape for shape in _families_of(ancestors) if view.by_name.keys() <= shape.by_name.keys())
+    marks = {mark for shape in wider if not issubclass(shape.of, view.of) for mark in marks_of(shape.of)}
+    return marks.difference(*(marks_of(shape.of) for shape in _families_of(_partners_of(ancestors) - ancestors)))
 
 
 def has_base(kind: type) -> bool:

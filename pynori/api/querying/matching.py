@@ -348,14 +348,11 @@ class Matching[T]:
         raise refusal
 
     def _is_member(self, row: Row[T]) -> bool:
-        """Return whether a document is in the collection, and is not of another class.
-
-        A document of another class does count if this class can read it, as a view can (`mapping/relatives.py`).
-        """
+        """Return whether a document is in the collection, and is not of another class."""
         documents = self.documents
         if not documents.is_in_collection(row.stored) and folded(documents.name) != _ALL_DOCUMENTS:
             return False
-        return row.fits or not documents.model.is_foreign(row.stored) or row.is_valid()
+        return row.fits or not documents.model.is_foreign(row.stored)
 
     def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
         """Test some rows against a condition with RQL parts, asking the index which of them each part holds for."""

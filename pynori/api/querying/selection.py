@@ -586,7 +586,7 @@ class Selection[T]:
         return ConditionalEdit.of(self._documents, AllOf.of(*self._query.conditions), make_plan)
 
     def _check_classes(self, matching: Matching[T]) -> None:
-        """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
+        """Refuse a delete before it begins, if it would reach a document whose class is in doubt, or is another one."""
         # Documents of unrelated classes are refused during the delete instead, which needs no index.
         if not self._documents.model.relatives():
             return
