@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pynori import limits
 from pynori.api.backend import Backend
 from pynori.api.documents import Documents
-from pynori.api.former_names import FormerNames, recorded_successors
+from pynori.api.former_names import FormerNames
 from pynori.api.models import DICTS
 from pynori.api.names import folded
 from pynori.api.unique import Duplicates, duplicates_under, refuse_other_readings
@@ -76,7 +76,7 @@ def declare(database: Connected, declaration: Declaration | FormerNames) -> None
         is_new = entry.stored_form(declaration) is None
         entry = _store_rule(database, declaration, entry)
         if is_new:  # A running program may already write a later name of its field.
-            for successor in recorded_successors(declaration, entry.classes.former_names):
+            for successor in entry.classes.successors_of(declaration):
                 entry = _store_rule(database, successor, entry)
     _follow_renames(database, collection, entry)
 

@@ -75,6 +75,8 @@ class Classes:
         declared = _validate_subclasses(model, subclasses) if subclasses else ()
         if (placed := self._models.get((folded(collection), model))) is None:
             placed = CollectionModel(model, collection, self)
+            for other in self._models_of(collection):  # It may be a new relative of theirs.
+                other.reset(other.declared_base)
             self._models.put((folded(collection), model), placed)
             self._former_names.clear()
         placed.declare(is_named=bool(name), subclasses=declared)

@@ -148,7 +148,7 @@ class Collection[T]:
         return stored is not None and not self.documents.is_of_relative(stored)
 
     def __len__(self) -> int:
-        if self._database.is_in_transaction() or self.model.is_partial:
+        if self._database.is_in_transaction() or self.model.is_partial():
             return self.count()
         self._database.guard_scan(self.name)
         counts = self._database.backend.whole_counts(self.name)
@@ -166,9 +166,9 @@ class Collection[T]:
                 error's `document_id` attribute identifies the document.
         """
         self._database.guard_scan(self.name)
-        is_partial = self.model.is_partial
+        has_relatives = self.model.has_relatives
         scan = self._database.backend.scan(None, self.name, "", 0, None, False)
-        if is_partial:
+        if has_relatives:
             scan = Scan(_without(self.documents.is_of_relative, scan.of(lambda stored: stored)), Document.of)
         objects = scan.of(self.model.read).keeping(self._database)
         return objects if on_error is None else Scan(_valid(objects, on_error), lambda value: value)
@@ -190,7 +190,7 @@ class Collection[T]:
 
     def count(self, condition: str = "", /, **parameters: Any) -> int:
         """Return the number of documents that match an RQL condition. The arguments are those of `query`."""
-        if self.model.is_partial:
+        if self.model.is_partial():
             return (self.where(condition, **parameters) if condition else self.where()).count()
         return self.documents.query(queries.over(self.name, condition), parameters, 0).total
 
@@ -272,9 +272,11 @@ class Collection[T]:
         return Watch(self._database, self.name, self.model, since, timeout)
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return (self.where() if self.model.is_partial else self.query()).__arrow_c_stream__(requested_schema)
+        return (self.where() if self.model.is_partial() else self.query()).__arrow_c_stream__(requested_schema)
 
     def _repr_html_(self) -> str:
+        if self.model.is_partial():
+            return self.where().limit(limits.TABLE_ROWS_SHOWN).all()._repr_html_()
         return self.documents.query(queries.over(self.name, ""), {}, limits.TABLE_ROWS_SHOWN)._repr_html_()
 
     # ---- writes
@@ -415,7 +417,8 @@ class Collection[T]:
         new_id = ""
         # The writer would also replace an owner whose key is not an integer, and leave the object without its number.
         needs_number = key is None and self.model.numbers_ids
-        needs_owner = needs_number or self.model.is_partial  # Nor does it know the class of the owner.
+        # Nor does it know whose an unmarked owner is.
+        needs_owner = needs_number or (self.model.has_relatives and not self.model.owns_unmarked)
         if self._database.backend.has_one_writer and not running_transactions.get() and not needs_owner:
             new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
@@ -596,11 +599,13 @@ class Collection[T]:
     @ordered("_database")
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
-        self.documents.require_own_class(id)
-        if batch is None and expected_change_vector is None:
-            edited = edits.delete(self._database, self.name, self.documents.ids_for(id))
+        self.model.prepare(writes=True)
+        has_relatives = self.model.has_relatives
+        if batch is None and expected_change_vector is None and (self.model.owns_unmarked or not has_relatives):
+            edited = edits.delete(self._database, self.name, self.documents.ids_for(id), spares_marked=has_relatives)
             if edited is not None:
                 return edited.match_count > 0
+        self.documents.require_own_class(id)
         backend = self._database.backend
         command = Command(
             self.documents.existing_id(id, is_for_write=True), None, expected_change_vector, only_collection=self.name

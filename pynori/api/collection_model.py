@@ -72,6 +72,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             self.declared_base = declared_base
             self._standing = Standing()
+            self._has_relatives = False
             self._use = Use.NONE  # for which `_standing` was looked up
             self._reads_whole = None
             # This keeps `usual_text` from its fast path until `members` has been called.
@@ -95,6 +96,7 @@ class CollectionModel[T](ClassModel[T], Locked):
         with self._lock:
             if use >= self._use:
                 self._standing = standing
+                self._has_relatives = len(self.shapes) == 1 and (standing.is_exclusive or bool(self.relatives()))
                 self._use = use
                 self._reads_whole = (
                     self._plain._reads_whole if standing.unmarked == OWN and not may_load_others else None
@@ -120,8 +122,16 @@ class CollectionModel[T](ClassModel[T], Locked):
         return self._unmarked.is_own
 
     @property
+    def has_relatives(self) -> bool:
+        self.prepare()
+        return self._has_relatives
+
     def is_partial(self) -> bool:
-        return len(self.shapes) == 1 and (not self.owns_unmarked or bool(self._standing.other_marks))
+        if not self.has_relatives:
+            return False
+        if self.owns_unmarked and not self._standing.other_marks:  # Another program may have added a class.
+            self._look_up(self._use)
+        return not self.owns_unmarked or bool(self._standing.other_marks)
 
     @property
     def is_prepared(self) -> bool:

@@ -70,8 +70,12 @@ class Model[T]:
         return True
 
     @property
+    def has_relatives(self) -> bool:
+        """Whether its collection could have documents that it has to leave out."""
+        return False
+
     def is_partial(self) -> bool:
-        """Whether the class stands for only some documents of its collection, or may do so."""
+        """Return whether its collection may have such documents by now. That can take a request."""
         return False
 
     @property

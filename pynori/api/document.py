@@ -30,11 +30,10 @@ METADATA = "@metadata"
 # Properties of the metadata that a Document has as attributes. The database sets them itself.
 OWN_METADATA = ("@id", "@change-vector", "@last-modified")
 WRITE_ID = "@write-id"  # A property of the metadata by which a client recognizes its own write after a lost response.
-RULES = "@rules"  # The first line of an export has the rules of its collections in this property of the metadata.
 EXPIRY = ("@expires", "@ttl")  # With the second, a document expires whatever the database's configuration says.
 _EXPIRY_OWNER = "@expiry-of"  # the id and the collection of the document whose expiry a put carries
 # Metadata that belongs to one read, write or export, and is dropped when the document is stored again.
-OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial", RULES, _EXPIRY_OWNER)
+OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial", _EXPIRY_OWNER)
 _NOT_IN_METADATA = (*OWN_METADATA, WRITE_ID)
 ID_COLUMNS = ("id", "@id")  # The table of a query has its ids in one of them.
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text

@@ -448,13 +448,13 @@ class Documents[T]:
     def require_own_class(self, key: Key) -> None:
         """Raise DocumentDoesNotFit before a write removes a document that belongs to a relative of the class."""
         self.model.prepare(writes=True)
-        stored = self.find(key, is_latest=True) if self.model.is_partial else None
+        stored = self.find(key, is_latest=True) if self.model.has_relatives else None
         if stored is not None and self.is_of_relative(stored):
             self.model.read(stored)
 
     def is_of_relative(self, stored: Stored) -> bool:
         """Return whether a class that stands for a part of the collection has to leave out a document."""
-        return self.model.is_partial and self.model.is_foreign(stored)
+        return self.model.has_relatives and self.model.is_foreign(stored)
 
     def require_readable_key(self, stored: Stored) -> None:
         """Raise DocumentDoesNotFit before an update whose result could not be read because of its key."""

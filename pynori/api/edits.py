@@ -32,6 +32,7 @@ from pynori.errors import PynoriError
 from pynori.runtime.time.builtin import Builtin
 
 _EXACT_INTEGER_MAX = 2**53
+_UNMARKED = ("class", ())  # the type of any object without a class mark
 _DECIMAL_DIGITS_MAX = 19  # of a result in the engine
 
 
@@ -60,9 +61,10 @@ def send(database: Connected, collection: str, plan: Plan, **candidates: Any) ->
     return database.backend.edit(Edit(collection, msgspec.Raw(encoded), **candidates))
 
 
-def delete(database: Connected, collection: str, ids: Sequence[str]) -> Edited | None:
+def delete(database: Connected, collection: str, ids: Sequence[str], spares_marked: bool = False) -> Edited | None:
     """Delete the first of some documents that is in a collection."""
-    return send(database, collection, Plan(deletes=True), ids=list(ids)) if are_possible(database) else None
+    plan = Plan(deletes=True, type=_UNMARKED if spares_marked else None)
+    return send(database, collection, plan, ids=list(ids)) if are_possible(database) else None
 
 
 def increment(

@@ -6,7 +6,7 @@ Such a class writes a property that the rule of the former name does not see. Op
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -18,7 +18,6 @@ from pynori.api.mapping.contents import shapes_within
 from pynori.api.mapping.shapes import FieldShape
 from pynori.api.models import Model
 from pynori.api.names import NAMES_CACHED
-from pynori.documents.classes import FormerName
 from pynori.documents.unique_rules import Path, UniqueRule
 
 
@@ -34,21 +33,6 @@ class FormerNames:
         for paths in product(*(set(_current_paths(self.model.kind, path)) or {path} for path in rule.paths)):
             if paths != rule.paths:
                 yield rule.renamed(dict(zip(rule.paths, paths, strict=True)))
-
-
-def recorded_successors(rule: UniqueRule, former_names: Sequence[FormerName]) -> Iterator[UniqueRule]:
-    """Yield a rule under the names that the classes of other programs write, according to the catalog."""
-    for paths in product(*(_later_paths(path, former_names) for path in rule.paths)):
-        if paths != rule.paths and len(set(paths)) == len(paths):
-            yield rule.renamed(dict(zip(rule.paths, paths, strict=True)))
-
-
-def _later_paths(path: Path, former_names: Sequence[FormerName]) -> set[Path]:
-    paths = {path}
-    for former in former_names:  # Those of outer fields come first.
-        old = (*former.path[:-1], former.name)
-        paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
-    return paths - {path} or paths
 
 
 @lru_cache(NAMES_CACHED)

@@ -6,33 +6,14 @@ import re
 from functools import lru_cache
 
 from pynori import limits
+from pynori.documents.collection_names import plural as plural
 from pynori.errors import InvalidArgument
 from pynori.letters import has_newer_character, to_lower, to_upper
 
 NAMES_CACHED = 256
-IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
-_LAST_WORD = re.compile(r"[A-Z]?[^A-Z]*$")
 _ID = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 # A prefix of ids that can name a collection. One with a digit is unlikely to be meant as such.
 _NAME = re.compile(r"[^\W\d_](?:[^\W\d]|-){0,63}")
-
-
-@lru_cache(NAMES_CACHED)
-def plural(class_name: str) -> str:
-    """Return the collection for a class name, such as Products, Companies or SalesPeople. A plural like
-    Settings stays.
-    """
-    name = class_name.partition("[")[0]
-    start = _LAST_WORD.sub("", name)
-    if (irregular := IRREGULAR.get(name[len(start) :])) is not None:
-        return start + irregular
-    if name.endswith("sis"):
-        return name[:-2] + "es"
-    if name.endswith(("ss", "us", "as", "x", "z", "ch", "sh")):
-        return name + "es"
-    if name.endswith("y") and name[-2:-1] not in "aeiou":
-        return name[:-1] + "ies"
-    return name if name.endswith("s") else name + "s"
 
 
 def collection_of_id(id: str) -> str | None:

@@ -204,6 +204,8 @@ class Session:
         """Defer counting the matches of a condition, as `lazy_query` does."""
         if not isinstance(condition, str):
             return Lazy(self.where(kind, condition, **parameters).count)
+        if self._collection(kind).model.is_partial():
+            return Lazy((self.where(kind, condition, **parameters) if condition else self.where(kind)).count)
         query = self._query(kind, condition, parameters, 0)
         return Lazy(lambda: query().total)
 

@@ -8,7 +8,6 @@ from typing import Any
 from pynori.api.document import (
     METADATA,
     OF_ONE_READ,
-    RULES,
     Document,
     Members,
     as_stored,
@@ -75,8 +74,6 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
             carried, keeps_expiry = metadata_for(carried_metadata(value), id, collection)
             body[METADATA] = {name: part for name, part in carried.items() if name not in OF_ONE_READ}
         metadata = body.get(METADATA) or {}
-        if RULES in metadata:
-            body[METADATA] = metadata = {name: part for name, part in dict(metadata).items() if name != RULES}
         is_unnamed = collection is None and "@collection" not in metadata
         if not is_mapping and id is not None:
             body = _with_own_mark(body, type(value), collection or collection_of_id(id))

@@ -67,7 +67,9 @@ def upsert_in_database(
         return None
     assert command.body is not None
     id_field, kept_field = model.id_fields()
-    request = UpsertRequest(documents.name, rule.paths, msgspec.Raw(command.body), id, free_id, id_field, kept_field)
+    request = UpsertRequest(
+        documents.name, rule.paths, msgspec.Raw(command.body), id, free_id, id_field, kept_field, model.has_relatives
+    )
     upserted = None
     try:
         stop_if_cancelled(begins_write=True)

@@ -103,6 +103,11 @@ class CatalogEntry(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=T
         """Return the stored rule that a declaration means, if there is one."""
         return next((stored for stored in self.rules if stored.is_form_of(rule)), None)
 
+    def successors_for(self, other: CatalogEntry) -> list[UniqueRule]:
+        """Return the rules that are needed when the rules of another entry meet the former names of this one."""
+        new_rules = (rule for rule in other.rules if self.stored_form(rule) is None)
+        return [successor for rule in new_rules for successor in self.classes.successors_of(rule)]
+
     def has(self, declaration: Declaration) -> bool:
         """Return whether adding a declaration would change nothing."""
         if isinstance(declaration, DeclaredIndex):
@@ -218,6 +223,16 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
                 own = catalog.entry(key)
                 entries[key] = replace(own, classes=own.classes.merged(entry.classes, key))
         return Catalog(collections=entries)
+
+    def completed_for(self, target: Catalog) -> Catalog:
+        """Return the catalog with the further rules that the former names of either side need when the two join."""
+        catalog = self
+        for key, entry in self.collections.items():
+            present = target.entry(key)
+            catalog = catalog.with_all(
+                [*present.successors_for(entry), *entry.successors_for(present)], are_checked=False
+            )
+        return catalog
 
     def validate(self) -> None:
         """Raise InvalidArgument or LimitExceeded unless changes could have led to this catalog."""

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import product
 from typing import Annotated
 
 import msgspec
 
-from pynori.documents.unique_rules import Path
+from pynori.documents.collection_names import plural
+from pynori.documents.unique_rules import Path, UniqueRule
 from pynori.errors import InvalidArgument
+from pynori.letters import to_lower
 
 
 class BaseClass(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=True):
@@ -49,12 +52,11 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
 
         Raises InvalidArgument if that would turn their objects into those of a related class.
         """
-        if self._is_related_but_other(other):
-            joining, present = other.bases[0].name, self.bases[0].name
+        if (present := self._relative_in_place_of(other, collection)) is not None:
             raise InvalidArgument(
-                f"the documents without a mark are objects of {joining}, but in '{collection}' they would be read as "
-                f"{present}. Put them through the class instead or, if it was renamed, pass the same base= to "
-                "db.collection() on both sides."
+                f"the documents without a mark are objects of {other.bases[0].name}, but in '{collection}' they would "
+                f"be read as {present}. Put them through the class instead or, if it was renamed, pass the same base= "
+                "to db.collection() on both sides."
             )
         places = {(base.name, base.module) for base in self.bases}
         is_replaced = set(other.base_names) <= set(self.former_bases)
@@ -66,12 +68,29 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
             distinct((*self.former_names, *other.former_names)),
         )
 
-    def _is_related_but_other(self, other: ClassRecord) -> bool:
-        own_names = {*self.base_names, *self.former_bases}
+    def _relative_in_place_of(self, other: ClassRecord, collection: str) -> str | None:
+        """Return the base class of the collection, if that is a relative of the other record's."""
         other_names = {*other.base_names, *other.former_bases}
-        if not self.bases or not other.bases or own_names & other_names:
-            return False
-        return bool({*own_names, *self.ancestors, *self.marks} & {*other_names, *other.ancestors})
+        if not other.bases or not other_names.isdisjoint((*self.base_names, *self.former_bases)):
+            return None
+        if not self.bases:  # It belongs to the class whose default collection it is.
+            relatives = sorted({*other.ancestors, *other.marks, *self.marks} - other_names)
+            return next((name for name in relatives if to_lower(plural(name)) == to_lower(collection)), None)
+        family = {*self.base_names, *self.former_bases, *self.ancestors, *self.marks}
+        return None if family.isdisjoint((*other_names, *other.ancestors)) else self.bases[0].name
+
+    def successors_of(self, rule: UniqueRule) -> Iterator[UniqueRule]:
+        """Yield a rule under the names that the classes write, if those differ."""
+        for paths in product(*map(self._later_paths, rule.paths)):
+            if paths != rule.paths and len(set(paths)) == len(paths):
+                yield rule.renamed(dict(zip(rule.paths, paths, strict=True)))
+
+    def _later_paths(self, path: Path) -> set[Path]:
+        paths = {path}
+        for former in self.former_names:  # Those of outer fields come first.
+            old = (*former.path[:-1], former.name)
+            paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
+        return paths - {path} or paths
 
 
 def distinct[T](items: Iterable[T]) -> tuple[T, ...]:

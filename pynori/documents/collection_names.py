@@ -1,14 +1,36 @@
-"""Names the documents and indexes that belong to a collection's name, for both the Python API and the database."""
+"""Names the collection of a class, and what belongs to a collection's name, for the Python API and the database."""
 
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
 MIGRATIONS: Final = "@migrations"  # the collection of the records in `pynori/api/migrations/FORMAT.md`
 FORMER_COLLECTIONS: Final = "@former-collections"  # in the metadata of a document that has moved
 _NAME_LENGTH_MAX: Final = 60  # of each readable part of an index's name
+_PLURALS_CACHED: Final = 256
+_IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
+_LAST_WORD = re.compile(r"[A-Z]?[^A-Z]*$")
+
+
+@lru_cache(_PLURALS_CACHED)
+def plural(class_name: str) -> str:
+    """Return the collection for a class name, such as Products, Companies or SalesPeople. A plural like
+    Settings stays.
+    """
+    name = class_name.partition("[")[0]
+    start = _LAST_WORD.sub("", name)
+    if (irregular := _IRREGULAR.get(name[len(start) :])) is not None:
+        return start + irregular
+    if name.endswith("sis"):
+        return name[:-2] + "es"
+    if name.endswith(("ss", "us", "as", "x", "z", "ch", "sh")):
+        return name + "es"
+    if name.endswith("y") and name[-2:-1] not in "aeiou":
+        return name[:-1] + "ies"
+    return name if name.endswith("s") else name + "s"
 
 
 def record_id(collection: str, name: str) -> str:

@@ -47,11 +47,15 @@ def refuse_running(id: str, json: bytes, is_copied: Callable[[str], bool]) -> No
     """Do what `require_whole` does for one document of a snapshot, which need not be a mark."""
     if not id.startswith(MARK_PREFIXES):
         return
-    mark = read_mark(json)
+    try:
+        mark = read_mark(json)
+    except msgspec.ValidationError:  # A client has stored something else under such an id.
+        return
     if mark.operation and any(map(is_copied, mark.names)):
         kind = "rename" if len(mark.names) > 1 else "drop"
         names = " to ".join(f"'{name}'" for name in mark.names)
         raise OperationFailed(
             f"the {kind} of {names} is half done, and a copy would stay so. Try again when it has ended. If it is not "
-            f"running, start the database's server, or call {kind}() again."
+            f"running, start the database's server, or repeat it. To accept the present state, delete its mark, the "
+            f"document '{id}'."
         )

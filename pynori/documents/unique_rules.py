@@ -248,6 +248,7 @@ class UpsertRequest(msgspec.Struct, rename="pascal", omit_defaults=True):
     free_id: str = ""  # No document may have this id then: a generated `id`, or the bare id of its key.
     id_field: str = ""  # receives the id of the owner
     kept_field: str = ""  # keeps the value that it has in the owner
+    spares_marked: bool = False  # It is declined if the owner has a class mark, which only the client can judge.
 
 
 class Upserted(msgspec.Struct, rename="pascal"):

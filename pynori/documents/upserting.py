@@ -80,6 +80,8 @@ async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: 
         if error.rule != rule.name or error.has_more_owners:
             raise
         owner_id = error.document_id
+    if request.spares_marked and (owner := read(owner_id)) is not None and "@class" in _members_of(owner.json):
+        raise EditDeclined("the owner may be of another class")
     condition.replaces = True
     condition.kept_path = [request.kept_field] if request.kept_field else []
     return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""))

@@ -21,6 +21,7 @@ from pynori_core.documents import DocumentSnapshot, StreamItem, key_of
 
 from pynori import limits
 from pynori.documents.catalog import FIELD as CATALOG
+from pynori.documents.catalog import Catalog
 from pynori.documents.counters import Counter
 from pynori.documents.export.lookups import count_documents, overwrites_entries, snapshot_with
 from pynori.documents.kinds import Kind
@@ -60,6 +61,7 @@ VALUES = "compare-exchange values"
 DEFINITIONS = "definitions"
 REMOVALS = "new rules that would remove its own data"
 UNCHECKED = "new unique rules, which its own documents may break unless `unique=` has declared them first"
+_READ_IN_ANY_CASE = ("Docs", "Results", "DatabaseRecord")  # also if the dump may replace what the database has
 
 
 class ClashSearch:
@@ -107,8 +109,9 @@ class ClashSearch:
                 if self._reader.content is None:
                     with suppress(InvalidArgument):
                         self._note_collection(section, text)
-                        if check is not None and (section in ("Docs", "Results") or not self._options.replaces):
+                        if check is not None and (section in _READ_IN_ANY_CASE or not self._options.replaces):
                             check(text)
+        self._refuse_other_classes()
         self._check_indexes()
         self._check_unique_rules()
         for removal in self._removals:
@@ -275,6 +278,8 @@ class ClashSearch:
 
     def _check_record(self, text: bytes) -> None:
         self._record |= (record := decoded(text, dict[str, Any]))
+        if self._options.replaces:
+            return
         for name, value in record.items():
             if name not in BOOKKEEPING and self._options.has_record_part(option_of(name)) and is_set(name, value):
                 with suppress(BadRequest):
@@ -283,8 +288,22 @@ class ClashSearch:
                     if self._has_documents and self._options.is_admin:
                         self._removals += new_removals(name, self._on_loop(self._target.stored_record).get(name), value)
 
+    def _refuse_other_classes(self) -> None:
+        """Raise Conflict if the dump's documents would be read as other classes, even if it may replace."""
+        try:
+            imported = Catalog.of(self._record.get(CATALOG))
+        except InvalidArgument:  # The import leaves it out.
+            return
+        stored = catalog_of(self._on_loop(self._target.stored_record))
+        for key, entry in imported.collections.items():
+            try:
+                if self._options.has_collection(key):
+                    stored.entry(key).classes.merged(entry.classes, key)
+            except InvalidArgument as error:
+                raise Conflict(f"the dump cannot be imported: {error.message} Nothing was stored.") from None
+
     def _check_unique_rules(self) -> None:
-        if not (self._has_documents and self._options.is_admin):
+        if self._options.replaces or not (self._has_documents and self._options.is_admin):
             return
         stored = catalog_of(self._on_loop(self._target.stored_record))
         with suppress(BadRequest):

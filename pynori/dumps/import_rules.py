@@ -32,8 +32,8 @@ from pynori.text.filters import lower
 
 async def put_checked_catalog(target: CatalogTarget, given: Mapping[str, Any]) -> list[str]:
     """Merge a catalog into the target's, without the unique rules that the documents break. Return why, for each."""
-    imported = Catalog.of(checked_catalog(given))
     before = catalog_of(await target.stored_record())
+    imported = Catalog.of(checked_catalog(given)).completed_for(before)
     failures: dict[UniqueRule, str] = {}
     for rule in _new_rules(before, imported):
         stored = before.entry(rule.collection).stored_form(rule)

@@ -35,6 +35,7 @@ from pynori.dumps.result import Progress, kind_of
 from pynori.dumps.writes import REFUSALS, Writes
 from pynori.errors import DiskFull, InvalidArgument, LimitExceeded, OperationCanceled, with_our_errors
 from pynori.importer.source import PulledStream
+from pynori.parts.catalog import catalog_of
 from pynori.parts.revisions import revision_rules
 from pynori.security.sealed_temporary import temporary_file
 
@@ -65,10 +66,12 @@ def _compare(file: IO[bytes], target: CatalogTarget, writes: Writes, progress: P
     database, options = writes.database, writes.options
     document_count = writes.on_loop(partial(count_documents, database))
     has_documents = bool(database.last_etag or document_count)
+    record = dict(writes.on_loop(target.stored_record))
     if has_documents:
-        writes.revision_rules = revision_rules(dict(writes.on_loop(target.stored_record)))
+        writes.revision_rules = revision_rules(record)
+    has_classes = any(entry.classes.bases for entry in catalog_of(record).collections.values())
     may_resume = writes.has_history and document_count > 0
-    if options.replaces and not options.collections and not may_resume:
+    if options.replaces and not (options.collections or may_resume or has_classes):
         return file
     is_encrypted = database.options.key is not None
     kept = stack.enter_context(temporary_file(limits.DUMP_PIECE_SIZE_BYTES, database.directory, encrypted=is_encrypted))

@@ -69,6 +69,7 @@ def test_a_subclass_leaves_the_objects_of_its_base_alone(db, base, subclass):
         with pytest.raises(DocumentDoesNotFit, match=f"its class is {base.__name__}"):
             call(ada)
     assert (len(admins), admins.count()) == (1, 1) and admins.count("name = 'ada'") == 0
+    assert db.session().lazy_count(admins).value == 1
     assert polars.DataFrame(admins)["name"].to_list() == ["root"]
     assert (list(admins), ada in admins, root in admins) == ([subclass(name="root")], False, True)
     assert admins.where().count() == admins.where().update(name="su") == 1
@@ -298,6 +299,17 @@ def test_a_base_class_leaves_the_marked_objects_of_its_siblings_alone(memory):
     assert (len(admins), list(admins)) == (1, [Admin("root")])
     with pytest.raises(DocumentDoesNotFit):
         admins.delete(key)
+
+
+def test_a_running_program_spares_a_class_that_another_has_added(url):
+    with pynori.open(url) as running, pynori.open(url) as added:
+        admins = running.collection(Admin, unique=["name"])
+        admins.put(Admin("root"))
+        key = added.collection(Guest, "Admins").put(Guest("bob"))
+        for call in (lambda: admins.delete(key), lambda: admins.upsert(Admin("bob"), on="name")):
+            with pytest.raises(DocumentDoesNotFit, match="Guest"):
+                call()
+        assert (key in admins, list(admins), len(admins)) == (False, [Admin("root")], 1)
 
 
 def test_an_upsert_does_not_replace_the_object_of_a_sibling(db):

@@ -4,7 +4,7 @@ import gzip
 import json
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import pytest
 from click.testing import CliRunner
@@ -12,7 +12,7 @@ from click.testing import CliRunner
 import pynori
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.errors import DuplicateValue, SchemaViolation
+from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation
 from pynori.importer import run as importer_run
 from tests.api.test_verbs import run
 
@@ -182,6 +182,9 @@ def test_a_member_that_another_client_has_stored_is_not_exported(url, server):
     with HttpClient(server.url) as client:
         client.request("PUT", f"/databases/{name}/docs?id=a", b'{"@metadata": {"@rules": {"Format": 1}}}')
         assert b"@rules" not in client.request("GET", f"/databases/{name}/export")
+        for route in ("streams/docs", "docs?id=a", "collections/export?name=@empty", "queries?query=from%20@all_docs"):
+            text = client.request("GET", f"/databases/{name}/{route}")
+            assert b"@id" in text and b"@rules" not in text
     assert "@rules" not in run("export", "--url", server.url, "--database", name).stdout
 
 
@@ -206,3 +209,61 @@ def test_replace_does_not_install_a_unique_rule_over_duplicates(place, file, cod
         db.collection("Users").set_schema({})  # The imported one would refuse the document that is older than it.
     run("import", file, *place.options, "--replace")
     assert_enforced(place.address)
+
+
+@dataclass
+class Login:
+    address: Annotated[str, pynori.Formerly("email")] = ""
+
+
+@dataclass
+class Person:
+    name: str
+
+
+@dataclass
+class Chief(Person):
+    level: int = 1
+
+
+@pytest.mark.parametrize("file", ["users.jsonl", "users.ravendbdump"])
+def test_an_imported_rule_follows_the_former_names_of_the_target(place, file):
+    run("export", "--folder", "source", "--output", "users.ravendbdump")
+    with pynori.open(place.address) as db:
+        db.collection(Login, "Users").put(Login("bob"), id=9)
+    run("import", file, *place.options, "--replace")
+    with pynori.open(place.address) as db:
+        db.collection("Users").set_schema({})
+        with pytest.raises(DuplicateValue):
+            db.collection("Users").put({"address": "ada"})
+
+
+@pytest.mark.parametrize("is_rule_in_target", [False, True])
+def test_a_merge_finds_a_duplicate_under_a_former_name(db, is_rule_in_target):
+    typed, ruled = ("Old", "New") if is_rule_in_target else ("New", "Old")
+    db.collection(Login, typed).put(Login("ada"))
+    db.collection(ruled, unique=["email"]).put({"email": "ada"})
+    with pytest.raises(DuplicateValue):
+        db.collection("Old").rename("New", merge=True)
+    assert db.collections()["Old"] == 1
+
+
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+def test_a_dump_with_a_related_base_class_is_refused_before_it_writes(place, options):
+    with pynori.open("people") as db:
+        db.collection(Person, "Staff").put(Person("ada"), id=1)
+    run("export", "--folder", "people", "--output", "people.ravendbdump")
+    with pynori.open(place.address) as db:
+        db.collection(Chief, "Staff", base=Chief).put(Chief("bob"), id=2)
+    result = CliRunner().invoke(cli, ["import", "people.ravendbdump", *place.options, *options])
+    assert result.exit_code != 0 and "would be read as Chief" in result.output
+    with pynori.open(place.address) as db:
+        assert db.collections()["Staff"] == 1
+
+
+def test_a_merge_respects_the_class_whose_default_collection_the_target_is(memory):
+    memory.collection("People").put({"name": "ada"})
+    chiefs = memory.collection(Chief)
+    chiefs.put(Chief("bob"))
+    with pytest.raises(InvalidArgument, match="would be read as Person"):
+        chiefs.rename("People", merge=True)

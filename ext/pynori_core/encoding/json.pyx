@@ -813,9 +813,12 @@ cdef inline bint named(const uint8_t* name, size_t size, const char* wanted, siz
 
 
 cdef bint is_overlaid(const MetadataOverlay* overlay, const uint8_t* name, size_t size) noexcept nogil:
-    """Whether the overlay sets this property of @metadata."""
+    """Whether the overlay sets or hides this property of @metadata.
+
+    An import takes `@rules` for the rules of an export, so one that a client has stored is never shown.
+    """
     return size > 2 and name[0] == c'@' and (
-        (overlay.id != NULL and named(name, size, "@id", 3))
+        (overlay.id != NULL and (named(name, size, "@id", 3) or named(name, size, "@rules", 6)))
         or (overlay.change_vector != NULL and named(name, size, "@change-vector", 14))
         or (overlay.flags != NULL and named(name, size, "@flags", 6))
         or (overlay.last_modified != NULL and named(name, size, "@last-modified", 14))

@@ -1,7 +1,8 @@
 """The member `@rules`, in which an export as JSON lines carries the catalog entries and schemas of its collections.
 
 It is in the `@metadata` of the first line, where no reader takes it for a document or for data. It describes the file,
-so it is never stored with that document. `pynori/importer/FORMAT.md` has the format.
+so the engine hides any that a client has stored with a document.
+`pynori/importer/FORMAT.md` has the format.
 """
 
 from __future__ import annotations
@@ -22,7 +23,6 @@ MEMBER: Final = "@rules"
 FORMAT: Final = 1
 SCHEMAS: Final = "SchemaValidation"
 VALIDATORS: Final = "ValidatorsPerCollection"
-_QUOTED_MEMBER: Final = f'"{MEMBER}"'.encode()
 _ADVICE: Final = "Export a dump, which keeps them, or use --no-rules."
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -126,7 +126,7 @@ def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
 
 def with_rules(lines: Iterable[bytes], rules: CarriedRules) -> Iterator[bytes]:
     """Yield the lines of an export with its rules. Raises InvalidArgument before the first if it cannot have them."""
-    rest = map(without_members, lines)
+    rest = iter(lines)
     if rules:
         yield with_member(next(rest, b""), rules)
     yield from rest
@@ -142,23 +142,6 @@ def with_member(line: bytes, rules: CarriedRules) -> bytes:
     if len(carrier) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
         raise InvalidArgument(f"JSON lines carry the rules in their first document, but that is too large. {_ADVICE}")
     return carrier
-
-
-def without_members(text: bytes) -> bytes:
-    """Return lines without rules that a client has stored with a document, which an import would take for current."""
-    if _QUOTED_MEMBER not in text:
-        return text
-    return b"\n".join(map(_without_member, text.split(b"\n")))
-
-
-def _without_member(line: bytes) -> bytes:
-    if _QUOTED_MEMBER not in line:
-        return line
-    members = _decode_members(line)
-    metadata = _decode_members(members.get("@metadata", b"{}"))
-    if metadata.pop(MEMBER, None) is None:
-        return line
-    return msgspec.json.encode({**members, "@metadata": metadata})
 
 
 class RulesOrder(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):

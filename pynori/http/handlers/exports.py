@@ -13,7 +13,7 @@ from typing import Any
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.export.rules import CarriedRules, with_member, without_members
+from pynori.documents.export.rules import CarriedRules, with_member
 from pynori.documents.export.storing import differing_lines, store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.documents.wire import LIMIT_KEY
@@ -68,14 +68,13 @@ async def with_carried_rules(
     async with aclosing(pieces):
         first = await anext(pieces, b"")  # Only pieces that have begun clean up when they are closed.
         rules = CarriedRules() if request.flag("no-rules") else CarriedRules.of_record(record, collection_of(request))
-        first = without_members(first)
         if rules:
             line, _, rest = first.partition(b"\n")
             first = await asyncio.to_thread(with_member, line, rules) + b"\n" + rest
         if first:
             yield first
         async for piece in pieces:
-            yield without_members(piece)
+            yield piece
 
 
 def collection_of(request: Request) -> str:

@@ -74,8 +74,12 @@ def copy_settings(record: Record, old_name: str, new_name: str) -> dict[str, Any
 def share_unique_rules(record: Record, old_name: str, new_name: str) -> dict[str, Any]:
     """Give each name the unique rules of the other."""
     catalog = catalog_of(record)
-    shared = _with_copies(catalog, catalog.entry(old_name).rules, new_name)
-    return _catalog_field(record, _with_copies(shared, catalog.entry(new_name).rules, old_name))
+    old_entry, new_entry = catalog.entry(old_name), catalog.entry(new_name)
+    rules = [*old_entry.rules, *new_entry.rules]
+    # The classes of either may write a later name of the other's unique field.
+    rules += (successor for rule in old_entry.rules for successor in new_entry.classes.successors_of(rule))
+    rules += (successor for rule in new_entry.rules for successor in old_entry.classes.successors_of(rule))
+    return _catalog_field(record, _with_copies(_with_copies(catalog, rules, new_name), rules, old_name))
 
 
 def added_rules(record: Record, changed: Record, collection: str) -> tuple[str, ...]:
@@ -104,7 +108,8 @@ def copy_classes(record: Record, old_name: str, new_name: str, is_merge: bool) -
     catalog = catalog_of(record)
     moved, present = catalog.entry(old_name).classes, catalog.entry(new_name).classes
     if is_merge:  # The documents that are there need not be of the base class of the others.
-        moved = present.merged(moved if present.bases else replace(moved, bases=(), former_bases=()), new_name)
+        moved = present.merged(moved, new_name)
+        moved = moved if present.bases else replace(moved, bases=(), former_bases=())
     elif not moved.bases:
         moved = present.merged(moved, new_name)
     return _catalog_field(record, catalog.after(CatalogChange(new_name, classes=moved, replaced_classes=present)))
