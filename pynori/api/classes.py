@@ -105,7 +105,7 @@ class Classes:
         require_thread()
         record = self._look_up(model.name)
         if not model.is_named and model.declared_base is None and len(model.shapes) == 1:
-            refuse_namesake(model.shapes[0], model.name, record, writes=use is not Use.READ)
+            refuse_namesake(model.shapes[0], model.name, record, writes=use > Use.READ)
         record = self._update(model.name, record, lambda stored: self._wanted(model, use, stored))
         for other in self._models_of(model.name):
             record = _with_marks(record, other.companions)

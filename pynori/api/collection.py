@@ -417,8 +417,7 @@ class Collection[T]:
         new_id = ""
         # The writer would also replace an owner whose key is not an integer, and leave the object without its number.
         needs_number = key is None and self.model.numbers_ids
-        # Nor does it know whose an unmarked owner is.
-        needs_owner = needs_number or (self.model.has_relatives and not self.model.owns_unmarked)
+        needs_owner = needs_number or self.model.needs_class_to_spare
         if self._database.backend.has_one_writer and not running_transactions.get() and not needs_owner:
             new_id = self.documents.new_id(prefix) if key is None else ""
             if (id := upsert_in_database(self.documents, wanted, value, members, key, new_id)) is not None:
@@ -601,7 +600,7 @@ class Collection[T]:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
         self.model.prepare(writes=True)
         has_relatives = self.model.has_relatives
-        if batch is None and expected_change_vector is None and (self.model.owns_unmarked or not has_relatives):
+        if batch is None and expected_change_vector is None and not self.model.needs_class_to_spare:
             edited = edits.delete(self._database, self.name, self.documents.ids_for(id), spares_marked=has_relatives)
             if edited is not None:
                 return edited.match_count > 0
@@ -674,7 +673,9 @@ class Collection[T]:
         """
         from pynori.api import renaming
 
-        return renaming.rename(self.documents, name, merge=merge, full_ids=full_ids)
+        count = renaming.rename(self.documents, name, merge=merge, full_ids=full_ids)
+        self._database.declare_again_at_use(self._declared_rules)
+        return count
 
     # ---- attachments, counters, time series and revisions
 

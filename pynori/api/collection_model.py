@@ -53,6 +53,8 @@ class CollectionModel[T](ClassModel[T], Locked):
         self._plain = plain
         self._recorder = recorder
         self._admitted = frozenset(self._classes)  # the classes whose objects it may store
+        self._standing = Standing()
+        self._has_relatives = False
         self.reset(None)
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -68,11 +70,9 @@ class CollectionModel[T](ClassModel[T], Locked):
         return isinstance(value, self._classes)
 
     def reset(self, declared_base: type | None) -> None:
-        """Have the next call ask the catalog."""
+        """Have the next call ask the catalog. A call that is running goes on with what was known."""
         with self._lock:
             self.declared_base = declared_base
-            self._standing = Standing()
-            self._has_relatives = False
             self._use = Use.NONE  # for which `_standing` was looked up
             self._reads_whole = None
             # This keeps `usual_text` from its fast path until `members` has been called.
@@ -177,7 +177,7 @@ class CollectionModel[T](ClassModel[T], Locked):
     # ---- reads
 
     def _read_members(self, stored: Stored) -> T:
-        if self._unmarked is not OWN:
+        if self._use is Use.NONE or self._unmarked is not OWN:
             if not stored.id or stored.json.find(b'"@projection"') >= 0:
                 return self._plain.read(stored)
             self.prepare()

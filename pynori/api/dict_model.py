@@ -74,6 +74,11 @@ class Model[T]:
         """Whether its collection could have documents that it has to leave out."""
         return False
 
+    @property
+    def needs_class_to_spare(self) -> bool:
+        """Whether a document without a mark may be a relative's, which the writer cannot tell."""
+        return self.has_relatives and (not self.owns_unmarked or self.has_tagged_relatives())
+
     def is_partial(self) -> bool:
         """Return whether its collection may have such documents by now. That can take a request."""
         return False

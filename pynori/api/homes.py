@@ -7,7 +7,8 @@ from typing import Any
 
 from pynori.api.inline import require_thread
 from pynori.api.models import Model, model_of
-from pynori.api.names import folded, plural
+from pynori.api.names import folded
+from pynori.documents.collection_names import plural
 from pynori.documents.numbers import id_prefix
 from pynori.errors import InvalidArgument
 from pynori.runtime.threadsafe.locking import Locked

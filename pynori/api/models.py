@@ -55,9 +55,10 @@ from pynori.api.mapping.reading_back import Reading, read_back, shown_text, with
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.mapping.upgrades import with_upgraded_fields
-from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.names import NAMES_CACHED, folded
 from pynori.api.object_text import is_written_alike, object_text
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
+from pynori.documents.collection_names import plural
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.reporting.callers import warn_caller

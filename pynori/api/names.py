@@ -6,7 +6,6 @@ import re
 from functools import lru_cache
 
 from pynori import limits
-from pynori.documents.collection_names import plural as plural
 from pynori.errors import InvalidArgument
 from pynori.letters import has_newer_character, to_lower, to_upper
 

@@ -204,10 +204,14 @@ class Session:
         """Defer counting the matches of a condition, as `lazy_query` does."""
         if not isinstance(condition, str):
             return Lazy(self.where(kind, condition, **parameters).count)
-        if self._collection(kind).model.is_partial():
-            return Lazy((self.where(kind, condition, **parameters) if condition else self.where(kind)).count)
         query = self._query(kind, condition, parameters, 0)
-        return Lazy(lambda: query().total)
+
+        def count() -> int:
+            if not self._collection(kind).model.is_partial():
+                return query().total
+            return (self.where(kind, condition, **parameters) if condition else self.where(kind)).count()
+
+        return Lazy(count)
 
     def refresh(self, value: T) -> T:
         """Read an object of this session again, in place, and return it. Its unsaved changes are discarded.

@@ -18,8 +18,9 @@ from pynori.api.document import (
     unwritable,
 )
 from pynori.api.mapping import history
-from pynori.api.names import collection_of_id, folded, plural
+from pynori.api.names import collection_of_id, folded
 from pynori.api.values import to_json
+from pynori.documents.collection_names import plural
 from pynori.errors import InvalidArgument
 
 

@@ -52,12 +52,8 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
 
         Raises InvalidArgument if that would turn their objects into those of a related class.
         """
-        if (present := self._relative_in_place_of(other, collection)) is not None:
-            raise InvalidArgument(
-                f"the documents without a mark are objects of {other.bases[0].name}, but in '{collection}' they would "
-                f"be read as {present}. Put them through the class instead or, if it was renamed, pass the same base= "
-                "to db.collection() on both sides."
-            )
+        if self._is_related_but_other(other):
+            raise _relabelling(other.bases[0].name, self.bases[0].name, collection)
         places = {(base.name, base.module) for base in self.bases}
         is_replaced = set(other.base_names) <= set(self.former_bases)
         added = () if is_replaced else (base for base in other.bases if (base.name, base.module) not in places)
@@ -68,16 +64,18 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
             distinct((*self.former_names, *other.former_names)),
         )
 
-    def _relative_in_place_of(self, other: ClassRecord, collection: str) -> str | None:
-        """Return the base class of the collection, if that is a relative of the other record's."""
+    def _is_related_but_other(self, other: ClassRecord) -> bool:
+        own_names = {*self.base_names, *self.former_bases}
         other_names = {*other.base_names, *other.former_bases}
-        if not other.bases or not other_names.isdisjoint((*self.base_names, *self.former_bases)):
-            return None
-        if not self.bases:  # It belongs to the class whose default collection it is.
-            relatives = sorted({*other.ancestors, *other.marks, *self.marks} - other_names)
-            return next((name for name in relatives if to_lower(plural(name)) == to_lower(collection)), None)
-        family = {*self.base_names, *self.former_bases, *self.ancestors, *self.marks}
-        return None if family.isdisjoint((*other_names, *other.ancestors)) else self.bases[0].name
+        if not self.bases or not other.bases or own_names & other_names:
+            return False
+        return bool({*own_names, *self.ancestors, *self.marks} & {*other_names, *other.ancestors})
+
+    def refuse_default_of_relative(self, collection: str) -> None:
+        """Raise InvalidArgument if the documents are to join the default collection of a relative of their class."""
+        for name in sorted({*self.ancestors, *self.marks} - {*self.base_names, *self.former_bases}):
+            if self.bases and to_lower(plural(name)) == to_lower(collection):
+                raise _relabelling(self.bases[0].name, name, collection)
 
     def successors_of(self, rule: UniqueRule) -> Iterator[UniqueRule]:
         """Yield a rule under the names that the classes write, if those differ."""
@@ -91,6 +89,14 @@ class ClassRecord(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tr
             old = (*former.path[:-1], former.name)
             paths |= {former.path + known[len(old) :] for known in paths if known[: len(old)] == old}
         return paths - {path} or paths
+
+
+def _relabelling(joining: str, present: str, collection: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"the documents without a mark are objects of {joining}, but in '{collection}' they would be read as "
+        f"{present}. Put them through the class instead or, if it was renamed, pass the same base= to db.collection() "
+        "on both sides."
+    )
 
 
 def distinct[T](items: Iterable[T]) -> tuple[T, ...]:

@@ -75,27 +75,40 @@ def _rule_for(request: UpsertRequest, rules: Iterable[UniqueRule]) -> UniqueRule
 async def _attempt(request: UpsertRequest, rule: UniqueRule, read: Read, write: Write) -> Sequence[CommandResult]:
     condition = _Condition(rule.for_writer())
     try:
-        return await _write_under_own_id(request, rule, write)
+        return await _write_under_own_id(request, rule, read, write)
     except DuplicateValue as error:
         if error.rule != rule.name or error.has_more_owners:
             raise
         owner_id = error.document_id
-    if request.spares_marked and (owner := read(owner_id)) is not None and "@class" in _members_of(owner.json):
-        raise EditDeclined("the owner may be of another class")
+    expected = _version_to_replace(request, owner_id, read)
     condition.replaces = True
     condition.kept_path = [request.kept_field] if request.kept_field else []
-    return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), ""))
+    return await write(_batch_of(condition, owner_id, _replacement(request, owner_id, read), "", expected))
 
 
-async def _write_under_own_id(request: UpsertRequest, rule: UniqueRule, write: Write) -> Sequence[CommandResult]:
+def _version_to_replace(request: UpsertRequest, id: str, read: Read) -> str | None:
+    """Return the change vector that the put has to expect, if any. Raises EditDeclined for a marked document."""
+    if not request.spares_marked:
+        return None
+    stored = read(id)
+    if stored is None or "@class" in _members_of(stored.json):
+        raise EditDeclined("the owner may be of another class")
+    return stored.change_vector
+
+
+async def _write_under_own_id(
+    request: UpsertRequest, rule: UniqueRule, read: Read, write: Write
+) -> Sequence[CommandResult]:
     """Create the document or, if its id is in use, replace that one provided that it is the owner."""
     json = bytes(request.document)
     try:
-        return await write(_batch_of(_Condition(rule.for_writer()), request.id, json, request.free_id))
+        return await write(_batch_of(_Condition(rule.for_writer()), request.id, json, request.free_id, ""))
     except ConcurrencyError:
         if not all(_has_scalar_at(json, path) for path in rule.paths):  # The writer would check no owner.
             raise
-    return await write(_batch_of(_Condition(rule.for_writer(), replaces=True), request.id, json, request.free_id))
+    expected = _version_to_replace(request, request.id, read)
+    condition = _Condition(rule.for_writer(), replaces=True)
+    return await write(_batch_of(condition, request.id, json, request.free_id, expected))
 
 
 def _has_scalar_at(json: bytes, path: Sequence[str]) -> bool:
@@ -120,10 +133,10 @@ def _replacement(request: UpsertRequest, owner_id: str, read: Read) -> bytes:
 
 
 @with_our_errors
-def _batch_of(condition: _Condition, id: str, json: bytes, free_id: str) -> Batch:
+def _batch_of(condition: _Condition, id: str, json: bytes, free_id: str, expected: str | None) -> Batch:
     batch = Batch()
     if free_id:
         batch.check(free_id, "")
     add_owner_check(batch, msgspec.json.encode(condition))
-    batch.put(id, json, None if condition.replaces else "", same_spelling=True)
+    batch.put(id, json, expected, same_spelling=True)
     return batch

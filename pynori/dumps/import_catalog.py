@@ -26,6 +26,7 @@ from pynori.dumps.writes import Writes
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.parts.catalog import catalog_of
 from pynori.upgrade.parts import rules_in_indexes, with_rules_of_indexes
 
 
@@ -58,7 +59,11 @@ class CatalogImport:
             return False
         if options.script:
             return True
-        return options.replaces and self._writes.on_loop(partial(count_documents, self._writes.database)) > 0
+        stored = catalog_of(self._writes.on_loop(self._target.stored_record))
+        # A field may have one name in the rules of one side, and another in the documents of the other.
+        may_meet_other_names = any(entry.rules or entry.classes.former_names for entry in stored.collections.values())
+        has_documents = self._writes.on_loop(partial(count_documents, self._writes.database)) > 0
+        return has_documents and (options.replaces or may_meet_other_names)
 
     def _hold(self, kind: str, text: bytes) -> None:
         """Count an element that stays in memory until `finish`. Raises LimitExceeded if those take too much."""

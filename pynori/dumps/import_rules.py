@@ -97,7 +97,8 @@ async def import_carried_rules(target: CatalogTarget, order: RulesOrder, *, is_a
     """
     record = order.rules.to_record()
     stored_record = await target.stored_record()
-    stored, imported = catalog_of(stored_record), order.rules.catalog
+    stored = catalog_of(stored_record)
+    imported = order.rules.catalog.completed_for(stored)
     new_rules = _new_rules(stored, imported)
     try:
         lacking = await _lacking_parts(record, stored_record)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pynori.documents.export.rules import MEMBER, CarriedRules, RulesOrder
-from pynori.errors import BadRequest, LimitExceeded
+from pynori.errors import BadRequest, InvalidArgument, LimitExceeded
 from pynori.importer.contents import collection_of
 from pynori.importer.cover import Cover
 from pynori.importer.duplicates import find_duplicate
@@ -65,7 +65,10 @@ class FileRules:
                 f"--collection joins several collections, so the rules of {excerpt(bound[0])} would bind the others "
                 f"too. Nothing was stored. {WITHOUT_RULES}"
             )
-        return self._carried.moved(bound[0], collection)
+        try:
+            return self._carried.moved(bound[0], collection)
+        except InvalidArgument as error:
+            raise BrokenFile(f"{error.message} Nothing was stored. {WITHOUT_RULES}") from None
 
 
 def check_rules(rules: CarriedRules, options: ImportOptions, plan: Plan, target: Target, cover: Cover) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import pickle
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, make_dataclass
+from typing import Literal
 
 import polars
 import pydantic
@@ -310,6 +311,34 @@ def test_a_running_program_spares_a_class_that_another_has_added(url):
             with pytest.raises(DocumentDoesNotFit, match="Guest"):
                 call()
         assert (key in admins, list(admins), len(admins)) == (False, [Admin("root")], 1)
+
+
+def test_an_upsert_under_the_key_of_a_sibling_is_refused(db):
+    db.collection(Guest, "Admins").put(Guest("bob"), id=7)
+    keyed = make_dataclass("Admin", [("id", int, 0)], bases=(User,))
+    with pytest.raises(DocumentDoesNotFit, match="Guest"):
+        db.collection(keyed, unique=["name"]).upsert(keyed("bob", 7), on="name")
+
+
+def test_a_relative_that_only_has_a_tag_is_spared(memory):
+    cat, dog = (make_dataclass(name, [("name", str), ("kind", Literal[name], name)]) for name in ("Cat", "Dog"))
+    memory.collection(cat | dog, "Cats")
+    key = memory.collection("Cats").put({"name": "rex", "kind": "Dog"})
+    cats = memory.collection(cat, unique=["name"])
+    for call in (lambda: cats.delete(key), lambda: cats.upsert(cat("rex"), on="name")):
+        with pytest.raises(DocumentDoesNotFit):
+            call()
+
+
+def test_a_put_that_is_overtaken_by_the_opening_of_another_class_stores_no_mark(memory):
+    @dataclass
+    class Note:
+        text: str
+
+        def __post_init__(self):  # The put runs this after it has asked the catalog.
+            memory.collection(make_dataclass("View", [("text", str)]), "Notes")
+
+    assert memory.get(memory.collection(Note).put(Note("a"))) == {"text": "a"}
 
 
 def test_an_upsert_does_not_replace_the_object_of_a_sibling(db):

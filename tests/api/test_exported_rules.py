@@ -267,3 +267,33 @@ def test_a_merge_respects_the_class_whose_default_collection_the_target_is(memor
     chiefs.put(Chief("bob"))
     with pytest.raises(InvalidArgument, match="would be read as Person"):
         chiefs.rename("People", merge=True)
+
+
+@pytest.mark.parametrize("file", ["people.jsonl", "people.ravendbdump"])
+def test_a_subclass_that_is_the_base_of_the_collection_of_its_superclass_is_imported(place, file):
+    with pynori.open("people") as db:
+        db.collection(Chief, "People", base=Chief).put(Chief("bob"), id=1)
+    run("export", "--folder", "people", "--output", file)
+    run("import", file, *place.options)
+    with pynori.open(place.address) as db:
+        assert list(db.collection(Chief, "People")) == [Chief("bob")]
+
+
+def test_an_import_into_the_default_collection_of_a_relative_is_refused(place):
+    with pynori.open("chiefs") as db:
+        db.collection(Chief).put(Chief("bob"), id=1)
+    run("export", "--folder", "chiefs", "--output", "chiefs.jsonl")
+    result = CliRunner().invoke(cli, ["import", "chiefs.jsonl", *place.options, "--collection", "People"])
+    assert result.exit_code != 0 and "would be read as Person" in result.output
+    with pynori.open(place.address) as db:
+        assert not db.collections()
+
+
+def test_a_dump_does_not_bring_a_duplicate_under_a_later_name_in_silence(place):
+    with pynori.open("logins") as db:
+        db.collection(Login, "Users").put(Login("ada"), id=9)
+    run("export", "--folder", "logins", "--output", "logins.ravendbdump")
+    with pynori.open(place.address) as db:
+        db.collection("Users", unique=["email"]).put({"email": "ada"}, id=1)
+    result = CliRunner().invoke(cli, ["import", "logins.ravendbdump", *place.options])
+    assert result.exit_code != 0 and "have the same value" in result.output

@@ -15,7 +15,7 @@ import pytest
 
 import pynori
 from pynori import errors
-from pynori.api.names import plural
+from pynori.documents.collection_names import plural
 from tests.api.shop import Order, Product
 
 

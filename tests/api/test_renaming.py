@@ -242,6 +242,9 @@ def test_the_migrations_of_a_dropped_collection_do_not_count_for_its_successor(d
     items.migrate(to_cents)
     others.migrate(to_cents)
     items.drop()
+    with pytest.raises(InvalidArgument, match="has run in 'Items'"):
+        parts.rename("Items")
+    db.delete("@migrations/Items/to_cents")
     parts.rename("Items")
     assert (items.migrate(to_cents), others.migrate(to_cents)) == (1, 0)
 

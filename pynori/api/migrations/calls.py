@@ -18,8 +18,8 @@ from pynori.api.migrations.progress import Progress, ProgressOption
 from pynori.api.migrations.rename import Rename, has_path
 from pynori.api.migrations.rename_check import check_rename
 from pynori.api.migrations.runner import Runner
-from pynori.api.names import folded, plural
-from pynori.documents.collection_names import record_id
+from pynori.api.names import folded
+from pynori.documents.collection_names import plural, record_id
 from pynori.errors import InvalidArgument, PynoriError
 
 _CALLER_LEVEL: Final = 5  # of the program's frame, for a warning

@@ -87,7 +87,7 @@ class CarriedRules(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
         return CarriedRules(FORMAT, self.catalog.only(collection), schemas)
 
     def moved(self, source: str, target: str) -> CarriedRules:
-        """Return the rules of the collection `source` as those of `target`."""
+        """Return the rules of the collection `source` as those of `target`. Raises InvalidArgument."""
         own = self.only(source)
         if to_lower(source) == to_lower(target):
             return own
@@ -115,6 +115,7 @@ def _matters(entry: CatalogEntry) -> bool:
 
 
 def _entry_for(collection: str, entry: CatalogEntry) -> CatalogEntry:
+    entry.classes.refuse_default_of_relative(collection)
     rules = {rule.name: replace(rule, collection=collection) for rule in entry.rules}
     return replace(
         entry,

@@ -47,6 +47,18 @@ def refuse_other_progress(old_name: str, old_records: Records, new_name: str, ne
         )
 
 
+def refuse_unknown_state(old_name: str, old_records: Records, new_name: str, new_records: Records) -> None:
+    """Refuse to fill a name whose migrations the documents may or may not have been through, as after a copy."""
+    if names := sorted(new_records.keys() - old_records.keys()):
+        id = new_records[names[0]].id
+        own_id = record_id(old_name, id[len(record_id(new_name, "")) :])
+        raise InvalidArgument(
+            f"the migration '{names[0]}' has run in '{new_name}', and it is not known whether the documents of "
+            f"'{old_name}' need it. If they do, call db.delete({id!r}). If not, call "
+            f"db.put({own_id!r}, db.get({id!r}))."
+        )
+
+
 def _progress_of(records: Records) -> set[tuple[str, str | None]]:
     states = {name: _state_of(row.json) for name, row in records.items()}
     return {(name, None if state.finished else state.last) for name, state in states.items()}

@@ -108,8 +108,10 @@ def copy_classes(record: Record, old_name: str, new_name: str, is_merge: bool) -
     catalog = catalog_of(record)
     moved, present = catalog.entry(old_name).classes, catalog.entry(new_name).classes
     if is_merge:  # The documents that are there need not be of the base class of the others.
+        if not present.bases:
+            moved.refuse_default_of_relative(new_name)
+            moved = replace(moved, bases=(), former_bases=())
         moved = present.merged(moved, new_name)
-        moved = moved if present.bases else replace(moved, bases=(), former_bases=())
     elif not moved.bases:
         moved = present.merged(moved, new_name)
     return _catalog_field(record, catalog.after(CatalogChange(new_name, classes=moved, replaced_classes=present)))

@@ -165,6 +165,9 @@ class StageWork:
             new_records = await migrations.read_records(self._shards, new_name, collections)
             migrations.refuse_running(new_records)
             migrations.refuse_other_progress(old_name, old_records, new_name, new_records)
+        elif has_documents and not has_begun:
+            new_records = await migrations.read_records(self._shards, new_name, collections)
+            migrations.refuse_unknown_state(old_name, old_records, new_name, new_records)
         if has_documents and not (has_begun or self._order.has_full_ids):
             await checks.refuse_chosen_keys(self._shards, old_name, new_name)
         if has_documents:

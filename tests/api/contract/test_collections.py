@@ -184,6 +184,32 @@ def test_a_rename_does_not_take_a_seat_number_for_a_generated_key(db):
         seats.rename("Places")
 
 
+def test_a_rule_binds_the_collection_that_takes_the_place_of_a_renamed_one(db):
+    goods = db.collection("Goods", unique=["sku"])
+    goods.put({"sku": "a"})
+    db.collection("Fresh").put({"sku": "b"})
+    goods.rename("Former")
+    db.collection("Fresh").rename("Goods")
+    with pytest.raises(DuplicateValue):
+        goods.put({"sku": "b"})
+
+
+def test_a_finished_migration_does_not_run_again_on_a_copy_that_is_renamed_into_place(db):
+    def to_cents(tariff):
+        tariff["price"] *= 100
+
+    live, staging = db.collection("Tariffs"), db.collection("Staging")
+    live.put({"price": 2})
+    live.migrate(to_cents, name="cents")
+    staging.put({"price": 200})
+    live.drop()
+    with pytest.raises(InvalidArgument, match=r"db\.put\('@migrations/Staging/cents'"):
+        staging.rename("Tariffs")
+    db.put("@migrations/Staging/cents", db.get("@migrations/Tariffs/cents"))
+    staging.rename("Tariffs")
+    assert (live.migrate(to_cents, name="cents"), list(live)) == (0, [{"price": 200}])
+
+
 def test_a_move_obeys_the_unique_fields_of_its_new_collection(db):
     old = db.collection("Old")
     old.put_many([{"n": 1}, {"n": 1}])
