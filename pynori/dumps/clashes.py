@@ -185,7 +185,9 @@ class ClashSearch:
         if imported is None:
             self._spared.add(lower(metadata.id))
         elif not stored or not is_equal_document(stored, imported, metadata, self._options):
-            self._add(DOCUMENTS, f"'{metadata.id}'")
+            stored_id = metadata_of(stored).id if stored else metadata.id
+            spelling = "" if stored_id == metadata.id else f", which is the same id as the stored '{stored_id}'"
+            self._add(DOCUMENTS, f"'{metadata.id}'{spelling}")
             return
         self.imported_count += has_same_time
         if has_same_time and not self._options.replaces:

@@ -297,3 +297,13 @@ def test_a_dump_does_not_bring_a_duplicate_under_a_later_name_in_silence(place):
         db.collection("Users", unique=["email"]).put({"email": "ada"}, id=1)
     result = CliRunner().invoke(cli, ["import", "logins.ravendbdump", *place.options])
     assert result.exit_code != 0 and "have the same value" in result.output
+
+
+def test_the_refusal_of_a_dump_names_both_spellings_of_an_id(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for folder, key in (("x", "aB"), ("y", "AB")):
+        with pynori.open(folder) as db:
+            db.collection("Links").put({"from": folder}, id=key)
+    run("export", "--folder", "y", "-o", "y.ravendbdump")
+    message = run("import", "y.ravendbdump", "--folder", "x", code=6).stderr
+    assert "'links/AB'" in message and "'links/aB'" in message
