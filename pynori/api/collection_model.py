@@ -12,11 +12,11 @@ from typing import Any, Protocol
 
 import msgspec
 
-from pynori.api.base_classes import OWN, UNKNOWN, Standing, Unmarked, find_standing, note_recorded_union
+from pynori.api.base_classes import OWN, UNKNOWN, Standing, Unmarked, find_standing, is_among, note_recorded_union
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping.identities import Baseline
 from pynori.api.mapping.marks import CLASS, mark_to_store
-from pynori.api.mapping.relatives import viewed_by
+from pynori.api.mapping.relatives import ancestors_of, viewed_by
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import ClassModel, model_of
 from pynori.api.records import Stored
@@ -166,7 +166,8 @@ class CollectionModel[T](ClassModel[T], Locked):
     def _is_in_doubt(self, mark: str) -> bool:
         standing = self._standing
         if mark in self._plain.relatives():
-            return not standing.is_member and mark in viewed_by(self.shapes[0])
+            is_ancestor = any(is_among(ancestor, [mark]) for ancestor in ancestors_of(self.shapes))
+            return not (standing.is_member or is_ancestor) and mark in viewed_by(self.shapes[0])
         return standing.is_exclusive and not (standing.is_member and mark in standing.other_marks)
 
     def _refuse_other_class(self, members: Members, id: str) -> None:

@@ -107,14 +107,18 @@ class HttpCaller:
     def save(self, *commands, **options):
         return self.call("POST", "bulk_docs", {"Commands": commands, **options})["Results"]
 
-    def finish(self, operation):
-        """Wait for the operation that a response names, and return its result."""
+    def final_state(self, operation):
+        """Wait for the operation that a response names, and return its state."""
 
-        def final_state():
+        def ended_state():
             state = self.get("operations/state", id=operation["OperationId"])
             return state if state["Status"] != "InProgress" else None
 
-        state = eventually(final_state)
+        return eventually(ended_state)
+
+    def finish(self, operation):
+        """Wait for the operation that a response names, and return its result."""
+        state = self.final_state(operation)
         assert state["Status"] == "Completed", state
         return state["Result"]
 

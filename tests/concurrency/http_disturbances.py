@@ -188,7 +188,15 @@ class Disturbances:
 
     def back_up_and_export(self, caller):
         backup = {"BackupType": "Backup", "Incremental": True, "LocalSettings": {"FolderPath": str(self._folder)}}
-        caller.finish(caller.call("POST", "admin/backup", backup))
+
+        def back_up():
+            """A backup that meets another caller's drop is refused, and has to succeed after it."""
+            state = caller.final_state(caller.call("POST", "admin/backup", backup))
+            is_complete = state["Status"] == "Completed"
+            assert is_complete or "the document '@migrations/@drops/" in state["Result"]["Message"], state
+            return is_complete
+
+        eventually(back_up)
         caller.call("POST", "admin/checkpoint")
         lines = caller.send("GET", "export", collection="Readings").splitlines(keepends=True)
         dump = caller.send("POST", "smuggler/export", {"Collections": ["Categories"], "OperateOnTypes": "Documents"})
@@ -197,6 +205,8 @@ class Disturbances:
         create_database(caller, target)
         with caller.at(target) as copy:
             copy.call("POST", "smuggler/import", dump)
+            rules = {"Schemas": {"Forms": {"Schema": "{}"}}}
+            assert copy.call("POST", "import/rules", {"Rules": rules})["NewRules"] == []
             copy.save(*(put(f"readings/{number}", note("Readings")) for number in range(1, 6)))
             copy.call("POST", "import/extensions", b"".join(lines[5:]))
             assert copy.get("counters", docId="readings/2")["Counters"][0]["TotalValue"] == 2

@@ -136,6 +136,7 @@ def dropped_collection(caller):
     progress = {}
     while not progress.get("HasEnded"):  # Each request waits for the end.
         progress = caller.get("collections/operations", id=id)
+    assert id not in [order["Id"] for order in caller.get("collections/operations/unfinished")["Results"]]
     return stable([progress["Count"]])
 
 
