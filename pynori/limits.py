@@ -56,6 +56,7 @@ BACKUP_COMPRESSION_LEVEL: Final = 1  # of Zstandard; higher levels take the proc
 BACKUP_THREAD_NICE: Final = 10  # a backup takes the time that requests leave, and a tenth of a busy processor
 # The longest pause after a piece while others write. A slow destination already causes enough pauses.
 BACKUP_PAUSE_MS_MAX: Final = 5
+BACKUP_STALL_MS_MAX: Final = 10_000  # A backup waits so long for the next step of a rename or a drop.
 BACKUP_BLOCK_ENTRIES: Final = 1_024  # keys in an average block, which an incremental backup writes whole or not at all
 BACKUP_ROUNDS_MAX: Final = 16  # rounds of catching up with the writers before a backup takes its last snapshot
 BACKUP_SEARCH_DEPTH: Final = 2  # levels of folders in which a restore looks for backups

@@ -30,7 +30,7 @@ from pynori.backup.index_images import image_pieces
 from pynori.backup.lineages import EMPTY_ANCESTOR_POSITION
 from pynori.backup.source import Moment, Source
 from pynori.documents.horizons import positions_under
-from pynori.documents.operation_marks import require_whole
+from pynori.documents.operation_marks import require_whole, running_marks
 from pynori.errors import with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of
@@ -38,6 +38,8 @@ from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
+_MOMENT_TRIES_MAX = 16  # One fails only if a rename or a drop begins within a few milliseconds.
+_OPERATION_POLL_MS = 20
 _LOCK_ROWS_MAX = 64  # that a shard may have written since its last part, and still count as unchanged
 
 _now_ms = SystemClock().monotonic_ms
@@ -146,13 +148,40 @@ class Backup:
                 for piece in stack.enter_context(closing(image_pieces(self._source))):
                     file.add(Piece.INDEX, piece)
             self._catch_up(file, buffer)
-            moment = stack.enter_context(self._source.moment())
-            require_whole(moment.snapshot)
+            moment = self._whole_moment(stack, check)
             while rows := self._next_rows(moment.snapshot, buffer):
                 file.add(Piece.ROWS, rows)
             summary = self._write_blocks(file, moment)
         file.finish(summary)
         return summary
+
+    def _whole_moment(self, stack: ExitStack, check: Check) -> Moment:
+        """Return a moment outside any rename or drop. Raises OperationFailed if one makes no progress."""
+        tries_left = _MOMENT_TRIES_MAX if self.shard is None else 1  # Shards agree on one cut.
+        while True:
+            tries_left = tries_left - 1 if self._wait_for_operations(check) else 0
+            with ExitStack() as attempt:
+                moment = attempt.enter_context(self._source.moment())
+                if not tries_left or not running_marks(moment.snapshot):  # Another may have just begun.
+                    require_whole(moment.snapshot)
+                    stack.enter_context(attempt.pop_all())
+                    return moment
+
+    def _wait_for_operations(self, check: Check) -> bool:
+        """Return True when no rename or drop is half done, or False if they stand still."""
+        etags: list[int] = []
+        deadline_ms = 0.0
+        while True:
+            with closing(self._source.snapshot()) as snapshot:
+                earlier, etags = etags, running_marks(snapshot)
+            if not etags:
+                return True
+            if etags != earlier:
+                deadline_ms = _now_ms() + limits.BACKUP_STALL_MS_MAX
+            elif _now_ms() > deadline_ms:
+                return False
+            threads.sleep(_OPERATION_POLL_MS)
+            check()
 
     def _last_etag(self) -> int:
         with closing(self._source.snapshot()) as snapshot:

@@ -43,15 +43,29 @@ def require_whole(snapshot: DocumentSnapshot, is_copied: Callable[[str], bool] =
                 refuse_running(mark.id, mark.json, is_copied)
 
 
-def refuse_running(id: str, json: bytes, is_copied: Callable[[str], bool]) -> None:
-    """Do what `require_whole` does for one document of a snapshot, which need not be a mark."""
+def running_marks(snapshot: DocumentSnapshot) -> list[int]:
+    """Return the etags of the marks for which `require_whole` raises. They change with each step of an operation."""
+    etags = []
+    for prefix in MARK_PREFIXES:
+        with snapshot.by_prefix(prefix) as marks:
+            etags += [mark.etag for mark in marks if _running_mark(mark.id, mark.json) is not None]
+    return etags
+
+
+def _running_mark(id: str, json: bytes) -> MarkBody | None:
     if not id.startswith(MARK_PREFIXES):
-        return
+        return None
     try:
         mark = read_mark(json)
     except msgspec.ValidationError:  # A client has stored something else under such an id.
-        return
-    if mark.operation and any(map(is_copied, mark.names)):
+        return None
+    return mark if mark.operation and mark.names else None
+
+
+def refuse_running(id: str, json: bytes, is_copied: Callable[[str], bool]) -> None:
+    """Do what `require_whole` does for one document of a snapshot, which need not be a mark."""
+    mark = _running_mark(id, json)
+    if mark is not None and any(map(is_copied, mark.names)):
         kind = "rename" if len(mark.names) > 1 else "drop"
         names = " to ".join(f"'{name}'" for name in mark.names)
         raise OperationFailed(

@@ -12,8 +12,10 @@ from click.testing import CliRunner
 import pynori
 from pynori.api.migrations import exclusion
 from pynori.api.migrations.lease import Lease
+from pynori.backup import writing
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
+from pynori.documents.operation_marks import running_marks
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.parts.collections.work import StageWork
 from tests.api.test_renaming import before_step, fail, to_cents
@@ -82,6 +84,7 @@ def on_wait(monkeypatch, act):
 
 @pytest.mark.parametrize("kind", ["rename", "drop"])
 def test_a_backup_or_a_copy_does_not_restore_half_done(address, tmp_path, monkeypatch, kind):
+    monkeypatch.setattr(pynori.limits, "BACKUP_STALL_MS_MAX", 100)
     backups = tmp_path / "backups"
     with pynori.open(address) as db:
         parts = fill(db)
@@ -95,6 +98,23 @@ def test_a_backup_or_a_copy_does_not_restore_half_done(address, tmp_path, monkey
         db.backup(backups, incremental=True)
     with pynori.restore(backups, tmp_path / "restored") as restored:
         assert (prices(restored, "Parts"), prices(restored)) == ([], [] if kind == "drop" else [1] * COUNT)
+
+
+def test_a_backup_waits_for_a_rename(address, tmp_path, monkeypatch):
+    with pynori.open(address) as db:
+        parts = fill(db)
+        with halfway(monkeypatch, lambda: parts.rename("Items")) as may_go_on:
+
+            def release_when_seen(snapshot):
+                if etags := running_marks(snapshot):
+                    may_go_on.set()
+                return etags
+
+            monkeypatch.setattr(writing, "running_marks", release_when_seen)
+            db.backup(tmp_path / "backups")
+            assert may_go_on.is_set()
+    with pynori.restore(tmp_path / "backups", tmp_path / "restored") as restored:
+        assert (prices(restored, "Parts"), prices(restored)) == ([], [1] * COUNT)
 
 
 @pytest.mark.parametrize("address", ["server", "shards"], indirect=True)

@@ -107,18 +107,14 @@ class HttpCaller:
     def save(self, *commands, **options):
         return self.call("POST", "bulk_docs", {"Commands": commands, **options})["Results"]
 
-    def final_state(self, operation):
-        """Wait for the operation that a response names, and return its state."""
+    def finish(self, operation):
+        """Wait for the operation that a response names, and return its result."""
 
-        def ended_state():
+        def final_state():
             state = self.get("operations/state", id=operation["OperationId"])
             return state if state["Status"] != "InProgress" else None
 
-        return eventually(ended_state)
-
-    def finish(self, operation):
-        """Wait for the operation that a response names, and return its result."""
-        state = self.final_state(operation)
+        state = eventually(final_state)
         assert state["Status"] == "Completed", state
         return state["Result"]
 

@@ -188,15 +188,7 @@ class Disturbances:
 
     def back_up_and_export(self, caller):
         backup = {"BackupType": "Backup", "Incremental": True, "LocalSettings": {"FolderPath": str(self._folder)}}
-
-        def back_up():
-            """A backup that meets another caller's drop is refused, and has to succeed after it."""
-            state = caller.final_state(caller.call("POST", "admin/backup", backup))
-            is_complete = state["Status"] == "Completed"
-            assert is_complete or "the document '@migrations/@drops/" in state["Result"]["Message"], state
-            return is_complete
-
-        eventually(back_up)
+        caller.finish(caller.call("POST", "admin/backup", backup))
         caller.call("POST", "admin/checkpoint")
         lines = caller.send("GET", "export", collection="Readings").splitlines(keepends=True)
         dump = caller.send("POST", "smuggler/export", {"Collections": ["Categories"], "OperateOnTypes": "Documents"})
