@@ -257,6 +257,8 @@ class Catalog(msgspec.Struct, frozen=True, rename="pascal"):
                     f"collection '{key}' can declare at most {limits.COLLECTION_DECLARATIONS_MAX} unique rules and "
                     "indexes (COLLECTION_DECLARATIONS_MAX)"
                 )
+        if len(msgspec.json.encode(self)) <= limits.CATALOG_SIZE_BYTES_MAX:  # It fits even with its classes.
+            return
         entries = self.collections.items()
         declared = {key: replace(entry, classes=ClassRecord()) for key, entry in entries if entry.declarations}
         if len(msgspec.json.encode(Catalog(collections=declared))) > limits.CATALOG_SIZE_BYTES_MAX:

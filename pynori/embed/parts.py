@@ -33,6 +33,7 @@ from pynori.documents.catalog import FIELD as CATALOG
 from pynori.documents.catalog import Catalog
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.time_rules import deleter_of
+from pynori.documents.unique_rules import UniqueRule
 from pynori.embed.configuration import require_own_configuration, save_configuration
 from pynori.embed.folder_files import data_directory_of
 from pynori.embed.loop_call import LoopCall
@@ -58,7 +59,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 CLOSED = "the database is closed"
 # The configurations of which a request may replace the part of one collection.
-PARTIAL_CHANGES = {"Revisions": changed_revisions, "SchemaValidation": changed_schemas, CATALOG: changed_catalog}
+PARTIAL_CHANGES = {"Revisions": changed_revisions, "SchemaValidation": changed_schemas}
 Wake = Callable[[], object]
 
 
@@ -86,7 +87,7 @@ class EmbeddedParts:
         self._committed = committed
         self._announced_etag = store.last_etag
         self._record = record
-        self._enforced: object = None  # the stored catalog whose rules the writer was given last
+        self._enforced: list[UniqueRule] | None = None  # the rules that the writer was given last
         # This lock ensures that no call reaches the loop after `close` has begun. It is reentrant because a signal
         # handler or a finalizer may make a call while it is held.
         self._entering = threading.RLock()
@@ -208,7 +209,11 @@ class EmbeddedParts:
         require_own_configuration(self.database.directory)
 
         async def change() -> None:
-            new = PARTIAL_CHANGES[field](self._record.get(field), value) if field in PARTIAL_CHANGES else checked
+            stored = self._record.get(field)
+            if field == CATALOG:
+                new: dict[str, Any] | None = changed_catalog(stored, value, self.parts.catalog.reader)
+            else:
+                new = PARTIAL_CHANGES[field](stored, value) if field in PARTIAL_CHANGES else checked
             await self.replace_fields({field: new})
 
         self.on_loop(change)
@@ -245,9 +250,11 @@ class EmbeddedParts:
 
     def _follow(self, record: dict[str, Any]) -> None:
         self._record = record
-        if CATALOG in record and not self.database.options.read_only and record[CATALOG] is not self._enforced:
-            self._enforced = record[CATALOG]
-            self.database.enforce_unique(Catalog.of(record[CATALOG]).rules)  # before another thread can read them
+        if CATALOG in record and not self.database.options.read_only:
+            rules = self.parts.catalog.reader.read(record[CATALOG]).rules
+            if rules != self._enforced:
+                self.database.enforce_unique(rules)  # before another thread can read them
+                self._enforced = rules
         for part in self.parts:
             # The other parts only tell the writer what to do.
             if not self.database.options.read_only or isinstance(part, DatabaseCatalog | TimeRules | SeriesPolicies):

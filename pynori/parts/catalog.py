@@ -32,6 +32,8 @@ class CatalogReader:
         if not isinstance(stored_entries, dict):
             return Catalog.of(stored)
         known = self._stored_entries
+        if stored_entries is known:
+            return replace(Catalog.of({**stored, "Collections": {}}), collections=self._entries)
         new_entries = {key: entry for key, entry in stored_entries.items() if entry is not known.get(key, _UNKNOWN)}
         catalog = Catalog.of({**stored, "Collections": new_entries})
         entries = {**self._entries, **catalog.collections}
@@ -42,8 +44,12 @@ class CatalogReader:
 
 def catalog_of(record: Mapping[str, Any], reader: CatalogReader | None = None) -> Catalog:
     """Return the catalog of a record. Pass a `reader` for each of many records in turn. Raises InvalidArgument."""
-    stored = with_rules_of_indexes(record, record.get("Indexes") or {}).get(FIELD)
+    stored = _stored_catalog_of(record)
     return Catalog.of(stored) if reader is None else reader.read(stored)
+
+
+def _stored_catalog_of(record: Mapping[str, Any]) -> Any:
+    return with_rules_of_indexes(record, record.get("Indexes") or {}).get(FIELD)
 
 
 def checked_catalog(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -55,9 +61,16 @@ def checked_catalog(given: Mapping[str, Any]) -> dict[str, Any]:
     return catalog.to_json()
 
 
-def changed_catalog(stored: Any, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stored form of a catalog after the `CatalogChange` in `given`. Raises InvalidArgument."""
-    return catalog_after(Catalog.of(stored), read_change(given)).to_json()
+def changed_catalog(stored: Any, given: Mapping[str, Any], reader: CatalogReader) -> dict[str, Any]:
+    """Return the stored form of a catalog after the `CatalogChange` in `given`. Raises InvalidArgument.
+
+    The entries of other collections stay the same objects, so that a `CatalogReader` does not convert them again.
+    """
+    change = read_change(given)
+    changed = catalog_after(reader.read(stored), change)
+    changed_part = changed.only(change.collection).to_json()
+    entries = {**(stored or {}).get("Collections", {}), **changed_part["Collections"]}
+    return {**changed_part, "Collections": {key: entries[key] for key in sorted(changed.collections)}}
 
 
 def catalog_after(catalog: Catalog, change: CatalogChange) -> Catalog:
@@ -74,11 +87,14 @@ class DatabaseCatalog(Part):
     def __init__(self, database: Database) -> None:
         self._database = database
         self.current = Catalog()
-        self._reader = CatalogReader()
+        self.stored: Any = None  # the JSON from which `current` was read, which nobody may change
+        self.reader = CatalogReader()  # belongs to the event loop
         self._sources: tuple[Any, Any] = (None, None)  # the fields of the record from which `current` was read
 
     def follow(self, record: Record) -> None:
         if (sources := (record.get(FIELD), record.get("Indexes"))) != self._sources:
-            self.current = catalog_of(record, self._reader)
+            stored = _stored_catalog_of(record)
+            self.current = self.reader.read(stored)
+            self.stored = stored
             self._sources = sources
             self._database.value_indexes.declare(self.current.indexes)

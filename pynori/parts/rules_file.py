@@ -60,12 +60,12 @@ def read_rules_file(directory: Path, key: Key | None) -> dict[str, Any]:
     return content.record
 
 
-def _save(directory: Path, fields: dict[str, Any], key: Key | None) -> None:
+def _save(directory: Path, fields: dict[str, Any], key: Key | None, *, may_be_current: bool) -> None:
     """Make the file have these fields. A database that has never had a rule gets none. This blocks."""
     if not fields and not filesystem.exists(directory / RULES_FILE):
         return
     with suppress(PynoriError):
-        if read_rules_file(directory, key) == fields:
+        if may_be_current and read_rules_file(directory, key) == fields:
             return
     replace_file(directory / RULES_FILE, msgspec.json.encode(_Content(FORMAT, fields)), key)
 
@@ -89,7 +89,6 @@ class RulesFile(Part):
         """`catalog` must follow each record before this part does."""
         self._database = database
         self._catalog = catalog
-        self._sources: tuple[object, object] | None = None  # from which `_wanted` was made
         self._wanted: dict[str, Any] = {}
         self._saved: dict[str, Any] | None = None  # None: the file has not been compared yet, or could not be saved
         self._failure = ""
@@ -97,11 +96,9 @@ class RulesFile(Part):
         self._saving: asyncio.Task[None] | None = None
 
     def follow(self, record: Record) -> None:
-        current, stored_schemas = self._catalog.current, record.get(schemas.FIELD)
-        if (current, stored_schemas) != self._sources:
-            self._sources = current, stored_schemas
-            fields = {CATALOG: current.to_json() if current.collections else None, schemas.FIELD: stored_schemas}
-            self._wanted = {field: value for field, value in fields.items() if isinstance(value, dict)}
+        stored_catalog = self._catalog.stored if self._catalog.current.collections else None
+        fields = {CATALOG: stored_catalog, schemas.FIELD: record.get(schemas.FIELD)}
+        self._wanted = {field: value for field, value in fields.items() if isinstance(value, dict)}
         self._start()
 
     def _start(self) -> None:
@@ -110,9 +107,10 @@ class RulesFile(Part):
             self._saving = asyncio.create_task(self._save_latest(directory), name="rules file")
 
     async def _save_latest(self, directory: Path) -> None:
+        key = self._database.options.key
         while (fields := self._wanted) != self._saved:
             try:
-                await asyncio.to_thread(_save, directory, fields, self._database.options.key)
+                await asyncio.to_thread(_save, directory, fields, key, may_be_current=self._saved is None)
             except (OSError, PynoriError) as error:
                 self._saved = None
                 await self._withdraw(directory)

@@ -10,7 +10,10 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.documents import value_indexes as value_index_module
-from pynori.errors import DuplicateValue, InvalidArgument, SchemaViolation, StorageFailed, UnknownField
+from pynori.documents.catalog import Catalog, CatalogChange
+from pynori.documents.classes import ClassRecord
+from pynori.documents.unique_rules import UniqueRule
+from pynori.errors import DuplicateValue, InvalidArgument, LimitExceeded, SchemaViolation, StorageFailed, UnknownField
 from tests.api.rules import with_forced_rules
 from tests.api.value_worlds import RUNS_UNTIL_INDEXED, built_count, check, value_indexes
 from tests.servers import RestartableServer
@@ -61,6 +64,15 @@ def test_an_impossible_index_is_refused_at_once(memory, index, error):
     assert memory.collection(Order).put(Order("a")) and memory.catalog() == {}
 
 
+def test_the_size_limit_of_declarations_does_not_count_classes(monkeypatch):
+    monkeypatch.setattr(limits, "CATALOG_SIZE_BYTES_MAX", 1_000)
+    catalog = Catalog().after(CatalogChange("Orders", classes=ClassRecord(marks=("M" * 950,))))
+    rules = [UniqueRule(f"Rows{number}", (("email",),)) for number in range(20)]
+    assert catalog.with_all(rules[:2], are_checked=True).rules == rules[:2]
+    with pytest.raises(LimitExceeded, match="CATALOG_SIZE_BYTES_MAX"):
+        catalog.with_all(rules, are_checked=True)
+
+
 def test_declarations_open_no_files(tmp_path):
     with pynori.open(tmp_path) as db:
         counts = []
@@ -91,6 +103,25 @@ def test_rules_hold_in_the_folder_of_a_stopped_server_and_in_what_is_made_of_it(
                 db.collection("Users").put({"email": "ada"})
             with pytest.raises(SchemaViolation):
                 db.collection("Users").put({})
+
+
+def test_the_copy_of_the_rules_follows_a_removal_and_is_kept_at_a_restart(tmp_path):
+    folder = tmp_path / "Databases/Shop"
+    server = RestartableServer(tmp_path).start()
+    try:
+        with pynori.open(f"{server.url}/Shop") as db:
+            db.collection("Users", unique=["email", "login"])
+            db.delete_index("Unique/Users/login")
+        server.kill()
+        written_ns = (folder / "rules.json").stat().st_mtime_ns
+        server.start()
+        with pynori.open(f"{server.url}/Shop") as db:
+            db.backend.change_catalog(CatalogChange("Users"))  # It changes nothing, but waits for the copy.
+        assert (folder / "rules.json").stat().st_mtime_ns == written_ns
+    finally:
+        server.kill()
+    with pynori.open(folder) as db:
+        assert list(db.catalog()["Users"].unique) == ["Unique/Users/email"]
 
 
 @pytest.mark.parametrize("has_earlier_copy", [False, True])

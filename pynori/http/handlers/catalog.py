@@ -18,7 +18,8 @@ async def change(request: Request) -> Response:
     """Add declarations to the entry of one `Collection`, or remove some."""
     opened = request.open_database()
     await opened.rules_file.finish()  # A repeated change must fail too while the copy is outdated.
-    index = await apply_change(request.server.state.records, request.database_name, read_change(request.json_object()))
+    given = read_change(request.json_object())
+    index = await apply_change(request.server.state.records, request.database_name, given, opened.catalog.reader)
     await opened.rules_file.finish()
     return json_response({"RaftCommandIndex": index})
 

@@ -8,18 +8,23 @@ from typing import Any
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.documents.catalog import FIELD, FORMAT, Catalog, CatalogChange
 from pynori.letters import to_lower
-from pynori.parts.catalog import catalog_after, catalog_of
+from pynori.parts.catalog import CatalogReader, catalog_after, catalog_of
 from pynori.parts.part import Record
 from pynori.server.parts.unique_rules import refuse_new_rules
 from pynori.upgrade.parts import move_rules_to_catalog, rules_in_indexes
 
 
-async def apply_change(records: DatabaseRecords, name: str, change: CatalogChange) -> int:
-    """Have the cluster apply a change to a database's catalog, and return the raft index. Raises why it cannot."""
+async def apply_change(
+    records: DatabaseRecords, name: str, change: CatalogChange, reader: CatalogReader | None = None
+) -> int:
+    """Have the cluster apply a change to a database's catalog, and return the raft index. Raises why it cannot.
+
+    The `reader` of an open database saves converting the entries that it knows.
+    """
     key = to_lower(change.collection)
 
     def make_entry(record: Record) -> dict[str, Any] | None:
-        changed = catalog_after(catalog_of(record), change).only(change.collection)
+        changed = catalog_after(catalog_of(record, reader), change).only(change.collection)
         refuse_new_rules(record, changed.rules)
         entry: dict[str, Any] | None = changed.to_json()["Collections"].get(key)
         return entry
