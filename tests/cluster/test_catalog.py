@@ -8,11 +8,13 @@ import pytest
 from pynori.documents.catalog import Catalog, CatalogChange, change_adding
 from pynori.documents.unique_rules import UniqueRule
 from pynori.errors import InvalidArgument
-from pynori.parts.catalog import CatalogReader, catalog_of
+from pynori.parts.catalog import CatalogReader, catalog_of, changed_catalog
+from pynori.server.parts import unique_rules
 from pynori.server.parts.catalog import apply_change
 from pynori.upgrade.parts import index_of_rule
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_unfilled_instances import api_of
+from tests.waiting import until
 
 RULES = [UniqueRule(f"Rows{number:03}", (("email",),)) for number in range(100)]
 
@@ -69,6 +71,50 @@ def test_a_rule_that_is_still_stored_as_an_index_can_be_removed(tmp_path):
         assert catalog_of(node.state.records.shared("db")).rules == [kept]
 
     run(tmp_path, steps)
+
+
+def test_many_changes_of_the_rules_lead_to_a_checkpoint(tmp_path, monkeypatch):
+    monkeypatch.setattr(unique_rules, "_RULES_PER_CHECKPOINT", 1 + 2 + 3)
+
+    async def steps(cluster):
+        node = await cluster.add()
+        await create(node, Disabled=False)
+        api = api_of(node)
+
+        async def declare(rule):
+            await api.json(
+                "POST", "/databases/db/admin/catalog", msgspec.json.decode(msgspec.json.encode(change_adding(rule)))
+            )
+
+        async def checkpoint_count():
+            (database,) = (await api.json("GET", "/admin/monitoring/storage"))["Databases"]
+            return database["Checkpoints"]
+
+        await declare(RULES[0])
+        await declare(RULES[1])
+        assert await checkpoint_count() == 0
+        await declare(RULES[2])
+        await until(checkpoint_count)
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        change_adding(RULES[0]),
+        CatalogChange("ROWS001", passed=(RULES[1].name,)),
+        CatalogChange("Rows001", removed=(RULES[1].name,)),
+    ],
+)
+def test_a_change_of_a_stored_catalog_keeps_the_objects_of_other_entries(change):
+    catalog = Catalog().with_all(RULES[1:3], are_checked=False)
+    stored = catalog.to_json()
+    changed = changed_catalog(stored, msgspec.to_builtins(change), CatalogReader())
+    assert changed == catalog.after(change).to_json()
+    assert list(changed["Collections"]) == sorted(changed["Collections"])
+    assert changed["Collections"]["rows002"] is stored["Collections"]["rows002"]
+    assert stored == catalog.to_json()
 
 
 def test_a_reader_converts_only_the_replaced_entries_and_still_refuses_malformed_ones():

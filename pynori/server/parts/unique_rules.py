@@ -31,6 +31,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 _ADVICE = "List all of them with Collection.duplicates() in Python, and change or delete the extra documents."
 _UNBUILT_ADVICE = "Remove the cause, or remove the rule with Database.delete_index()."
 _PROBE_INTERVAL_MS = 5_000  # while a rule is not built. The writer decides whether a probe leads to a new attempt.
+_RULES_PER_CHECKPOINT = 50_000  # They take about 4 MB of the journal.
 
 
 def refuse_new_rules(record: Record, rules: Iterable[UniqueRule]) -> None:
@@ -86,6 +87,7 @@ class DatabaseUniqueRules(Part):
         self._is_shard = False
         self._built: set[UniqueRule] = set()
         self._unbuilt: dict[UniqueRule, str] = {}  # with the message of the writer
+        self._logged_rule_count = 0  # summed over the changes since this part last began a checkpoint
         self._tasks = Tasks()
         self.follow(record)  # before any write, since the files may have the rules of another time
 
@@ -107,6 +109,18 @@ class DatabaseUniqueRules(Part):
         self._unbuilt = {}
         if enforced:
             self._tasks.start(f"unique rules of {self._database.name}", self._adopt(enforced, self._unbuilt))
+        self._logged_rule_count += len(enforced)
+        if self._logged_rule_count >= _RULES_PER_CHECKPOINT:
+            self._logged_rule_count = 0
+            self._tasks.start(f"checkpoint of {self._database.name}", self._free_journals())
+
+    async def _free_journals(self) -> None:
+        """Run a checkpoint, so that the journals do not grow to hold outdated copies of the rules.
+
+        The writer stores all rules as one value, so each change logs all of them again. Journals never shrink.
+        """
+        with suppress(PynoriError):  # A database reports its own failure, and a later checkpoint does the same work.
+            await asyncio.to_thread(self._database.checkpoint)
 
     async def _adopt(self, rules: list[UniqueRule], unbuilt: dict[UniqueRule, str]) -> None:
         """Have the writer build new rules now, so that duplicates and failures are reported without a write."""
